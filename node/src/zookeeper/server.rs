@@ -95,7 +95,7 @@ impl ZooKeeperServer {
     /// Serves the clients that connect.
     pub(super) async fn accept(self, listener: TcpListener, admission: Arc<PortAdmission>) {
         for id in (1..).map(ConnectionId) {
-            let file = self.0.socket_permits.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let permit = self.0.socket_permits.clone().acquire_owned().await.expect("the semaphore is never closed");
             let (stream, peer) = match listener.accept().await {
                 Ok((_, peer)) if !admission.allows(peer.ip()) => {
                     self.0.state.lock().note(&format!("refused {peer}: it is in no network of --zookeeper-allow"));
@@ -111,7 +111,7 @@ impl ZooKeeperServer {
             let (server, admission) = (self.clone(), admission.clone());
             spawn(async move {
                 server.serve(id, (stream, peer), &admission).await;
-                drop(file);
+                drop(permit);
             });
         }
     }

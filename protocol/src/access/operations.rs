@@ -37,7 +37,8 @@ impl Judge<'_> {
                 plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
             }
             Operation::Cancel { task, .. } | Operation::Report { task, .. } => self.task(Submitter, *task),
-            // The state refuses to change the input of a command, so a submitter cannot use this to run its own.
+            // `Remedy` ends the pause of a task. The state refuses to change the input of a command, so a submitter
+            // cannot use this to run its own.
             Operation::Remedy { task, .. } => self.task(Submitter, *task),
             Operation::AddUndo { task, by, .. } => self.task(Submitter, *task).and_then(|()| self.stored_task(by)),
             Operation::Undo { task, by, .. } => {
@@ -101,7 +102,7 @@ impl Judge<'_> {
             Operation::Purge(purge) | Operation::RemoveEnded(purge) => {
                 self.need(Operator, purge.filter.kind.as_deref().map_or(AccessScope::Everything, AccessScope::Name))
             }
-            // Uploads are for commands, which need the same permission.
+            // `Announce` records uploads. They are for commands, which need the same permission.
             Operation::Announce(_) => self.need(Operator, AccessScope::Everything),
             Operation::SetQuota(_)
             | Operation::SetPrefixQuota { .. }

@@ -135,6 +135,7 @@ fn end(sent_at: Nanos, ttl: Duration) -> Nanos {
     if is_on(Bug::WaitsToBeTold) {
         return Nanos::NEVER;
     }
+    // `shortened` subtracts the margin for clocks that run at different rates.
     sent_at + shortened(ttl).saturating_sub(TICK)
 }
 

@@ -301,6 +301,8 @@ impl Client {
                     self.write_limit.on_silence();
                 }
                 let call = &self.calls[&number];
+                // Some queries, such as the wait for a task, may take long. Their timeout is no sign that the node has
+                // failed.
                 let is_waiting_query = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
                 let is_local = node == self.config.node;
                 self.change(number, |call| {
@@ -462,9 +464,9 @@ impl Client {
     }
 
     /// Schedules the next try after a refusal or an unknown outcome. If the node was not the leader, the next try goes
-    /// to another node. The replica of this process is an exception: it learns of a new leader as soon as any other
-    /// node. So while there is no leader, three of four tries go to this replica, which keeps the load low during an
-    /// election.
+    /// to another node. The replica of this process is an exception, because it learns of a new leader no later than
+    /// other nodes do. So while there is no leader, three of four tries go to this replica, which keeps the load low
+    /// during an election.
     fn retry(&mut self, now: Nanos, number: u64, denied: Denied, effects: &mut Effects) {
         let (local, has_local_replica) = (self.config.node, self.config.local_replica);
         let has_leader = self.leader.is_some_and(|leader| leader != local && self.links.contains(&leader));

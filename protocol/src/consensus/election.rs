@@ -335,7 +335,7 @@ impl Consensus {
         }
     }
 
-    /// Handles a suspicion from gossip (E9). If the node is the leader, the next pre-vote starts sooner. A suspicion
+    /// Handles a suspicion from gossip (E9). If the suspect is the leader, the next pre-vote starts sooner. A suspicion
     /// never ends a promise or a lease.
     ///
     /// All nodes learn of a suspicion at about the same time, and candidates that start at the same time split the

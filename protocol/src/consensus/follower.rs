@@ -35,8 +35,9 @@ impl Consensus {
         if self.hear(from, append.epoch, effects) {
             let (prev, commit) = (append.prev, append.commit);
             self.take(from, append, effects);
-            // Even a rejected append tells this node which entries are committed. It gives the index of the last one,
-            // but not its epoch. If `prev` is committed, too, it gives both for that entry.
+            // Even a rejected append tells this node which entries are committed. It gives the index of the last
+            // committed entry but not its epoch, for which 0 stands. If `prev` is committed, too, this node learns both
+            // the index and the epoch of that entry.
             self.note_committed(LogId { epoch: Epoch(0), index: commit });
             if prev.index <= commit {
                 self.note_committed(prev);

@@ -118,6 +118,8 @@ impl Consensus {
     fn may_others_form_quorum(&self) -> bool {
         let (durable, timeout) = (self.log.durable(), self.profile.election_timeout);
         let may_work = |peer: &FollowerProgress| peer.matched > durable || !peer.was_heard(self.now, timeout);
+        // A commit beyond the leader's disk proves that such a quorum exists. Otherwise each voter that may work counts
+        // as 1 and the leader as 0, and `reached` returns the greatest value that a quorum has.
         self.commit.index > durable || self.reached(0, |peer| u64::from(may_work(peer))) == 1
     }
 }

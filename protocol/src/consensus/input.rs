@@ -142,7 +142,7 @@ pub enum Effect {
         /// The number of the batch that must be durable before.
         after: Option<u64>,
     },
-    /// Apply these entries, both ends included. They are committed, and durable on this node.
+    /// Apply these entries, both ends included. They are committed, but may not be on this node's own disk yet (R9a).
     Apply {
         /// The first entry.
         from: Index,

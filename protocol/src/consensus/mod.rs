@@ -156,8 +156,8 @@ pub struct Consensus {
     excluded_at: Index,
     /// The responses in the current election or pre-vote. True means that the voter has granted its vote.
     votes: Vec<(NodeId, bool)>,
-    /// Set if this node lacks entries that a leader has called committed, and zero otherwise. A log can hold those
-    /// entries only if its last entry reaches both this epoch and this index (E10).
+    /// The epoch and the index that a log's last entry must both reach for this node to vote for it (E10). They are set
+    /// while this node lacks entries that a leader has called committed, and are zero otherwise.
     required: LogId,
 
     /// Linearizable reads for which this node asks the leader.

@@ -163,8 +163,8 @@ impl Consensus {
         keeps_suffix &= !is_on(Bug::DropsSuffix);
         self.role = Role::Follower;
         self.batch(effects).install = Some(Box::new(meta.clone()));
-        // Until this batch is durable, no more than the applied part of the log counts as durable. Then the whole log
-        // does.
+        // A pending batch's `last` is the index up to which the log is durable once that batch is. Earlier batches are
+        // capped at the applied index, so only the installation's batch makes the rest of the log count as durable.
         let held = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
         let last = if keeps_suffix { held.max(meta.last.index) } else { meta.last.index };
         for batch in &mut self.pending {

@@ -77,8 +77,9 @@ impl Consensus {
         effects.push(Effect::Surrender { epoch: self.hard.epoch, transfer_target: to, why });
     }
 
-    /// Returns the time that a transfer gets. The target may need two syncs for the rest of the log, and two for its
-    /// vote. A leader that gave up meanwhile would choose another target, whose election would spoil the first one.
+    /// Returns the time limit of a transfer. The target may need two disk syncs for the rest of the log and two for its
+    /// vote, so slow disks add four times the duration of the last commit. A leader that gave up meanwhile would choose
+    /// another target, whose election would spoil the first one.
     fn transfer_timeout(&self) -> Duration {
         let (timeout, commit_time) = (self.profile.election_timeout, self.health.last_commit_time);
         if commit_time > timeout / 4 { timeout + (commit_time * 4).min(timeout * 3) } else { timeout }

@@ -266,8 +266,8 @@ impl ActorHost {
         if !self.is_singleton() {
             self.busy.insert(batch.key.clone(), None);
         }
-        // A batch that became ready after the grant needs no announcement, because it has had no other host, unless it
-        // was a holdover. Stamps and fences are both revisions, so they can be compared.
+        // Stamps and fences are both revisions, so a greater stamp means that the batch became ready after the grant.
+        // No other host has tried such a batch, except as a holdover, so it needs no announcement.
         if !self.is_singleton() && Fence::from(stamp) > fence {
             return self.run(batch);
         }
@@ -356,6 +356,8 @@ impl ActorHost {
     /// Writes the oldest reports that fit into one operation.
     fn send_reports(&mut self) {
         let (mut bytes, mut steps) = (0, 0);
+        // A report's `steps` measure the work of applying it: one for the report, and one for each turn, effect or
+        // running batch in it.
         let fitting = self.unsent.iter().take_while(|report| {
             (bytes, steps) = (bytes + report.size(), steps + report.steps());
             bytes <= WRITE_BYTES && steps <= MAX_ACTOR_STEPS / 4

@@ -122,7 +122,8 @@ impl LockState {
         Some(next)
     }
 
-    /// Ends a claim. A claim that was not certainly granted may have ended while it waited in line.
+    /// Ends a claim. Returns `None` if the claim was certainly granted but does not hold the lock. Any other claim may
+    /// have ended while it waited in line.
     fn end(&self, claim: ClaimId, was_granted: bool) -> Option<Self> {
         let mut next = self.clone();
         let is_held = next.holders.remove(&claim).is_some();

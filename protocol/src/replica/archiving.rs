@@ -200,12 +200,13 @@ impl Replica {
         if is_unchanged || stored == 0 || is_empty || is_on(Bug::LeavesArchiveBehind) {
             return true;
         }
-        // Ignore the report of a node that another one has replaced, because its files are gone with its disk.
+        // A node is *displaced* if another one has replaced it. Its report is ignored, because its files are gone with
+        // its disk.
         let old_voters = BTreeSet::from_iter(old.iter().copied());
         self.archiving
             .reports
             .retain(|node, _| *node == self.node || !self.known_nodes.is_displaced(*node, &old_voters));
-        // These are the nodes that have recently responded to this leader, and keep up with its log.
+        // These are the voters that have recently responded to this leader, and keep up with its log.
         let heard = self.consensus.heard(now);
         self.archiving.forget_voters_that_are_down(now, old, |node| *node == self.node || heard.contains(node));
         let is_allowed = self.archiving.keeps_files(stored, old, voters, |node| heard.contains(node));

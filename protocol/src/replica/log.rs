@@ -55,6 +55,7 @@ impl Replica {
         loop {
             let has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
             let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
+            // The next entry waits until the last one is on some disk, and under load briefly for its commit.
             let is_store_busy = is_on_no_disk || self.gathering.is_waiting();
             // Session renewals that the log does not record yet justify an entry even if there are no other commands.
             let has_renewals = self.renewals.has_unrecorded() && !is_store_busy && !is_refused;
@@ -145,7 +146,8 @@ impl Replica {
                 self.adopt_applied(&entry, applied, effects);
                 continue;
             }
-            // The tasks that finish in this entry are collected for the task history, until `note_endings`.
+            // An *ending* is a task that finishes. This entry's endings are collected for the task history, until
+            // `note_endings` passes them on.
             self.expect_endings();
             match &entry.payload {
                 Payload::Noop => {

@@ -244,7 +244,7 @@ pub struct Replica {
     /// The factor by which this node's client lengthens its retry delays in a large cluster, as last passed to it; see
     /// `voters::crowd`.
     crowd: u32,
-    /// Queries about the roster that wait for answers of the voters.
+    /// The *roll calls*: queries about the roster that wait for responses from the voters.
     roll_calls: Vec<RollCall>,
     /// The progress of this process towards the commit index that a leader has told it.
     catch_up: CatchUp,

@@ -174,6 +174,7 @@ impl Durable {
 /// Returns the first data of the only voter of a new cluster: a snapshot of the successor of this state. `old` has the
 /// highest known epoch and index of the lost cluster.
 pub(super) fn first_data(new: RecoveredIdentity, mut state: State, old: LogId, numbering: Numbering) -> Durable {
+    // The new cluster's revisions, task numbers and epochs continue above all that the old one can have used.
     state.succeed(new.node, |last| numbering.number_after(last));
     let last = LogId { epoch: numbering.epoch_after(old.epoch), index: old.index.next() };
     let voters = vec![new.node];

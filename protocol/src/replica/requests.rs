@@ -120,8 +120,8 @@ impl Replica {
                 let denied = if is_known { Ok(Answer::Refused(Refused::SessionExpired)) } else { Err(Denied::Busy) };
                 return self.respond(waiter, denied, effects);
             }
-            // The master ends the session of a node, because it must take back the node's attempts in the correct
-            // order. If this message is lost, the session expires.
+            // `Proven` means that the node's process is certainly dead. The master ends the session of a node, because
+            // it must take back the node's attempts in the correct order. If this message is lost, the session expires.
             RequestBody::Write {
                 operation: Operation::EndSession { session: ended, cause: ClientEnd::Proven },
                 ..

@@ -199,8 +199,8 @@ fn task_end(state: &State, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
 /// Returns the event for the end of a node's session.
 fn node_end(command: &Command) -> Fact {
     match command {
-        // `begun` has the attempts that may have started. A node's leave message names a bounded range of them. The
-        // master uses the maximum only if it has proof that the process has died.
+        // `begun` is the range of fencing tokens of the attempts that may have started. A node that leaves names a
+        // bounded range in its leave message. If its process has died, the master uses an unbounded range.
         Command::Master(MasterCommand::EndNode { begun, .. }) if begun.through < Fence(u64::MAX) => {
             Fact::rare("node.left", "left the cluster")
         }

@@ -56,8 +56,8 @@ impl Replica {
         if self.frozen_states.asked.is_empty() || self.is_broken {
             return;
         }
-        // While a received image is being installed, the log is ahead of the state.
-        // `meta` names the log entry to which the state belongs. Without it, the requests are refused.
+        // `meta` names the log entry to which the state belongs. While a received image is being installed, the log is
+        // ahead of the state, so the requests are refused.
         let meta = self.consensus.snap_meta().filter(|_| !self.consensus.is_installing());
         for (waiter, number) in std::mem::take(&mut self.frozen_states.asked) {
             let id = FrozenId { node: self.node, number };
