@@ -348,7 +348,7 @@ pub enum Item {
     IdempotencyKey(Arc<str>, Arc<str>, Arc<StoredAnswer>),
     /// The revision below which a scope, or any scope, may have forgotten keys. The keys of the scope come before.
     IdempotencyFloor(Option<Arc<str>>, Revision),
-    /// The fence of a shard's grant, and the further tokens that its holder has taken. Its set comes before.
+    /// The fence of a shard's grant, and the further fencing tokens that its holder has taken. Its set comes before.
     LaterTokens(SetId, Fence, LaterTokens),
 }
 

@@ -172,6 +172,7 @@ impl State {
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
         {
+            // A worker is left out if the node that it polls has no session.
             let Some(&index) = indexes.get(&run.location()) else { continue };
             let node = &mut nodes[index];
             node.assigned = node.assigned.saturating_add(self.tasks.held_by(id));

@@ -97,7 +97,7 @@ impl State {
         self.revision = Revision(above(self.revision.0));
         if self.version >= Version::V11 {
             // The idempotency keys of the last writes are lost with them, so a repetition of an older write with an
-            // unknown key must be refused.
+            // unknown key must be refused. The *floor* is the revision below which keys may have been forgotten.
             self.idempotency_keys.raise_floor(None, self.revision);
         }
         self.tasks.pass_over(|last| TaskId(above(last.0)));

@@ -11,7 +11,7 @@
 //!
 //! The *owner* of a key is a session, and the key is removed when that session ends. `require_open` refuses a plain
 //! request unless the key's access list gives the needed permission to anyone. `PathWrite` bundles the revision and the
-//! time of a write with the list that collects its changes for watches. `Step` is the context of the log entry that is
+//! time of a write with the list that collects its changes for watches. `Step` is the context of the command that is
 //! being applied, and `step.grant()` takes the next revision.
 //!
 //! # Invariants
@@ -382,6 +382,7 @@ impl Keys {
         self.hidden.count += usize::from(!stored.is_open());
         match self.values.insert(key.clone(), stored) {
             Some(earlier) => self.forget(&key, &earlier),
+            // For a key that existed, `forget` updates the index of hidden keys.
             None => self.index_hidden(&key),
         }
         if let Some(owner) = owner {

@@ -173,6 +173,7 @@ impl Keys {
     pub(super) fn rewritten(&self, key: &str, writing: &PathWrite<'_>) -> Attributes {
         let date = UnixTime(writing.time.0.wrapping_add(self.date_ahead_ms.unwrap_or_default()));
         let mut attributes = Attributes { modified_at: date, written: writing.time, ..self.attributes_of(key) };
+        // A directory already exists for clients of the tree, so its first value counts as a change, too.
         if self.values.contains_key(key) || attributes.children > 0 {
             attributes.version = attributes.version.wrapping_add(1);
         }
@@ -283,6 +284,7 @@ impl Attributes {
         match self.life {
             Life::Lasting | Life::Session(_) => present,
             Life::Container | Life::Idle(_) if self.children > 0 => None,
+            // An empty container keeps an expiry that it has. It gets none before it has had its first child.
             Life::Container => present.or((self.children_created > 0).then(|| now + CONTAINER_GRACE)),
             Life::Idle(ttl) => Some(self.written + ttl),
         }
@@ -359,7 +361,7 @@ fn number_of(name: &str) -> Option<u64> {
     name.get(name.len().checked_sub(10)?..).filter(|digits| digits.starts_with('0'))?.parse().ok()
 }
 
-/// Returns the first text that sorts after all keys in a directory. `0` is the character after the slash.
+/// Returns the first string that sorts after all keys in a directory. `0` is the character after the slash.
 fn after_folder(prefix: &str, name: &str) -> String {
     format!("{prefix}{name}0")
 }

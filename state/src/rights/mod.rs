@@ -441,9 +441,9 @@ impl Rights {
         self.records.get(right).is_some_and(is_held) || self.shards.is_held(right, fence)
     }
 
-    /// Returns true if a grant was [transferred](Self::transfer) from a lost cluster, so that its session is younger
-    /// than its fencing token. Such a grant makes others wait, but the lost cluster may have replaced its holder long
-    /// ago.
+    /// Returns true if a grant was [transferred](Self::transfer) from a lost cluster, which shows in a session id that
+    /// is greater than the fencing token: both are revisions, and a session normally precedes its grants. Such a grant
+    /// makes others wait, but the lost cluster may have replaced its holder long ago.
     pub(super) fn is_inherited(&self, right: &RightId, fence: Fence) -> bool {
         let session = self.records.get(right).and_then(|record| record.session_with(fence));
         session.or_else(|| self.shards.session_with(right, fence)).is_some_and(|session| session.0 > fence.0)

@@ -141,8 +141,8 @@ pub enum RightOperation {
     },
     /// Removes the outcome of a once, or the items of a queue that have no holder. Answered with [`Answer::Written`].
     ///
-    /// One step removes a limited number of items. The client repeats the request until it is refused with `NotFound`
-    /// (F28 in `docs/internals/rules.md`).
+    /// One request removes a limited number of items. The client repeats the request until it is refused with
+    /// `NotFound` (F28 in `docs/internals/rules.md`).
     ///
     /// [`Answer::Written`]: crate::Answer::Written
     Forget(RightId),

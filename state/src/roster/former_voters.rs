@@ -66,6 +66,7 @@ impl State {
 
     /// Records which voters replace which in this configuration. The roster must still have the previous configuration.
     pub(crate) fn pass_seats(&mut self, conf: &ConfState) {
+        // A configuration with `outgoing` voters is joint, so its change is not complete yet.
         if self.version >= Version::V8 && conf.outgoing.is_empty() {
             self.former_voters.update_lines(&self.roster, conf.voters.iter().copied().collect());
         }

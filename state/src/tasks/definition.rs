@@ -98,8 +98,8 @@ numbered! {
         /// True if an attempt has changed one of its steps, or if it has inherited steps. Otherwise an attempt does not
         /// need to read any steps. The state sets it.
         23, V8 => pub has_steps: bool,
-        /// The earlier task whose idempotency keys its steps reuse, if it replays that task or has that task's
-        /// idempotency key after the state has retired it because work was undone (see `retired_keys`). The state sets
+        /// The earlier task whose step keys its steps reuse. Either it replays that task, or it has that task's
+        /// idempotency key, which the state has retired because work was undone (see `retired_keys`). The state sets
         /// it.
         24, V8 => pub resumes: Option<Box<Resumed>>,
         /// True if it is a child in a workflow: it is a member of a job that a step of its parent has created. The

@@ -145,6 +145,7 @@ impl RequestBatch {
             return Some(NextSend::Read(read, self.reached.front()?.znodes.clone()));
         }
         match (self.turns.pop_front()?, self.results.pop_front()?) {
+            // All reads at this point are answered, so the events that have waited behind them follow.
             (BatchTurn::Reads(_), _) => Some(NextSend::Events(self.reached.pop_front()?.events)),
             (BatchTurn::Write(pending), result) => {
                 self.outstanding -= 1;

@@ -191,6 +191,7 @@ impl Gateway {
             self.with(id, |gateway, connection| {
                 let (indexed_deadline, _) = &mut connection.listed;
                 *indexed_deadline = Nanos::NEVER;
+                // `end` is the deadline of the handshake, or the time from which the session may have expired.
                 if connection.end() <= gateway.now { Err(HangUp(None)) } else { Ok(()) }
             });
         }
@@ -386,6 +387,7 @@ impl Gateway {
             peer: connection.peer,
             traffic: connection.traffic,
             outstanding: connection.outstanding(),
+            // A read-only session has no `current` connection in the replicated state.
             is_local: connection.session.as_ref().is_some_and(|session| session.current.is_none()),
             session: connection.session.as_ref().map(|session| (session.id, session.lease.timeout())),
         };

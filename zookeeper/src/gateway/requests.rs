@@ -37,7 +37,8 @@ use crate::znodes::{ReadContext, Znodes};
 impl Gateway {
     /// Executes the requests of a connection until one has to wait.
     pub(super) fn advance(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<(), HangUp> {
-        // A connection rests after an expensive read, so that it does not starve the others (see `read`).
+        // A connection rests after an expensive read, so that it does not starve the others (see `read`). It is
+        // congested while too many of its replies are unsent.
         connection.rests_until.take_if(|until| *until <= self.now);
         while !connection.is_congested() && connection.rests_until.is_none() && self.do_next_work(id, connection)? {}
         // Include the session in the next renewal, if one is due.
@@ -174,6 +175,8 @@ impl Gateway {
                 {
                     self.effects.push(Effect::Note(format!("refused a write of {}: {why}", connection.peer)));
                 }
+                // `before` is the revision of the next read point, if one follows. The client must not see a newer
+                // revision before the replies to those reads.
                 connection.reply(xid, before.unwrap_or(revision), &write.reply(result, &self.znodes));
                 self.latency.record(self.now.since(at));
             }
@@ -206,6 +209,7 @@ impl Gateway {
             return false;
         };
         if batch.lacks_read_points() {
+            // The reads in the batch may set watches, so the gateway needs each change of the tree immediately.
             self.watched_until = self.now + WATCH_AGAIN;
         }
         (connection.batch, connection.phase) = (batch, ConnectionPhase::Calling(ClusterCall::Write));
@@ -229,8 +233,8 @@ impl Gateway {
             connection.reply(xid, NO_NEW_ZXID, &Err(Code::NEEDS_SASL));
             return Err(Code::NEEDS_SASL.into());
         }
-        // `current` is the connection as the cluster knows it. A read-only client has none, and nothing of it goes to
-        // the log.
+        // `current` is the connection as the cluster knows it. A read-only client has none, and none of its requests go
+        // to the log.
         if let Some(current) = current {
             if op == op::CLOSE_SESSION {
                 self.watches.forget(id);

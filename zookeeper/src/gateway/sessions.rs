@@ -178,6 +178,7 @@ impl Gateway {
 
 /// Tells a client that its session has expired, or that its password is wrong.
 pub(super) fn expired(connection: &mut GatewayConnection, hello: ConnectRequest) -> HangUp {
+    // The default has a timeout of zero, which is how ZooKeeper reports an expired session.
     Welcome { read_only: hello.read_only.map(|_| false), ..Welcome::default() }.encode(&mut connection.out);
     HangUp(None)
 }

@@ -52,7 +52,7 @@ pub(crate) struct Shards {
     joined: OrdMap<SessionId, BTreeSet<SetId>>,
     /// For each set, the times at which its grants were revoked. They show holders that are slow to release.
     revocations: Table<Revocations>,
-    /// The tokens that holders have taken with [`ShardAction::NextToken`], by set and grant.
+    /// The further fencing tokens that holders have taken with [`ShardAction::NextToken`], by set and grant.
     later_tokens: Table<LaterTokens>,
     /// True if the version of the cluster has the times of revocations.
     pub(super) keeps_times: bool,
@@ -243,6 +243,7 @@ impl Shards {
         SetPurpose::ALL.into_iter().find_map(|purpose| {
             let id = SetId::new(purpose, right.name.clone());
             let set = self.sets.get(&id)?;
+            // A holder may take further fencing tokens under its grant. `grant_of` maps them to the grant's own.
             let fence = self.grant_of(&id, token).unwrap_or(token);
             set.grants().find(|(_, grant)| grant.fence == fence).map(|(member, _)| member.session)
         })

@@ -82,6 +82,7 @@ impl PackedOptions {
     pub(crate) fn session_for(&self, once_key: Option<&str>) -> Option<SessionId> {
         let named =
             self.0.iter().find_map(|it| if let OptionEntry::AttachedTo(session) = it { Some(*session) } else { None });
+        // A detached task has been released from its session, even if its key still names that session.
         named.or_else(|| attached_to(once_key?)).filter(|_| self.numbered().is_none_or(|options| !options.is_detached))
     }
 
@@ -188,7 +189,8 @@ impl PackedOptions {
         self.numbered()?.origin.as_deref()
     }
 
-    /// Returns [`Options::is_lingering`] without unpacking the list.
+    /// Returns true if the record outlasts its retention period so that the task can be replayed
+    /// ([`Options::is_lingering`]).
     pub(crate) fn is_retained_for_replay(&self) -> bool {
         self.numbered().is_some_and(|options| options.is_lingering)
     }

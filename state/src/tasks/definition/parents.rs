@@ -150,6 +150,7 @@ impl Tasks {
     /// chain. It has a lower limit, which leaves depths for the tasks that it waits for.
     fn depth_below(&self, Parent { task, fence }: Parent, kind: &str) -> Option<Depth> {
         let record = self.records.get(&task)?.record();
+        // The fencing token must belong to the live attempt, or to an earlier one whose end the record still has.
         let is_known = record.grant().is_some_and(|grant| grant.fence == fence) || record.fate(fence).is_some();
         let depth = is_known.then(|| record.options.depth().below())?;
         if depth.0 <= ENDED_RECURRING_MAX {

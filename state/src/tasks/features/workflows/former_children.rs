@@ -67,8 +67,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns true if a child has a result, a finished round, a step whose work was not undone, or children with
-    /// progress.
+    /// Returns true if a child has a result, a step whose work was not undone, or children with progress, or if it has
+    /// restarted, which makes its earlier work final.
     fn has_finished_work(&self, child: TaskId) -> bool {
         let has_work = |step: &StepRecord| {
             self.workflows.has_lasting_work(child, step)
@@ -192,6 +192,7 @@ impl Tasks {
     /// Returns true if an attempt of a task without a result was retried, lost or cancelled.
     fn was_interrupted(&self, task: TaskId) -> bool {
         let record = self.records[&task].record();
+        // The last attempt of a failed task has ended with its own error, so it does not count.
         record.attempts > u32::from(record.state().stage() == TaskStage::Failed)
     }
 

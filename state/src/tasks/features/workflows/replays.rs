@@ -166,8 +166,10 @@ impl Tasks {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
         let Options { key_round, restarts, .. } = record.options.unpack();
+        // `key_round` is a part of the keys of the steps. It starts again at zero if the steps get new keys.
         let key_round = if has_undone_steps { 0 } else { key_round };
-        // The work of earlier rounds is final, so the replay stays in the last round even if that was undone.
+        // Each restart of a task begins a new *round*. The work of earlier rounds is final, so the replay stays in the
+        // last round even if that was undone.
         let restarts = if has_undone_steps && self.version < Version::V11 { 0 } else { restarts };
         // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
         // so other systems do not mistake the repetition of undone work for a duplicate.
@@ -186,8 +188,8 @@ impl Tasks {
             if let Some(job) = children_job.or(record.former_children.map(|(job, _)| job)) {
                 self.jobs.pass_on(job, to);
             }
-            // `unreceived_at` is such a position. `until`, the end of a wait, is kept only if an attempt has reached
-            // the step.
+            // `unreceived_at` refers to the position of a step, so it is renumbered. `until`, the end of a wait, is
+            // kept only if an attempt has reached the step.
             let (unreceived_at, until) =
                 (record.unreceived_at.map(renumbered), until.filter(|_| record.began.is_some()));
             // The replay counts its attempts from 1 again. If no attempt of the original could see the signal, the
@@ -236,7 +238,8 @@ impl Tasks {
             })
             .collect();
         self.workflows.inbox.copy(from, to, returned);
-        // The replay becomes the newest task of its key, so it must recognise the signals of the tasks in between.
+        // The replay becomes the newest task of its key, so it must also recognise duplicates of the signals that later
+        // tasks with that key have received.
         if self.version >= Version::V11
             && let Some(later) = self.later_task_of_key(from)
         {
@@ -331,7 +334,8 @@ impl Tasks {
             return BTreeSet::new();
         }
         let find = |name: &String| self.workflows.step(dead, name).map(|stored| &stored.record);
-        // The inherited waits that a sleep or a step with children has won, each with that step.
+        // The inherited waits that a sleep or a step with children has won, each with that step. The *sources* of a
+        // wait, in its field `of`, are the signals and steps that compete in its race.
         let won: Vec<(&StepRecord, &StepRecord)> = ended
             .iter()
             .filter_map(find)
