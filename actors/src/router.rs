@@ -243,11 +243,12 @@ impl Tables {
 
     /// Gives a packet to the link to its node, or else to a relay. Returns false if none takes it.
     fn forward(&mut self, packet: &Packet, came_from: Option<NodeId>) -> bool {
-        // A batch of another process may be refused early, because its sender sends a bounced batch again. Other frames
-        // are not sent again, so they get the higher limit. So do the batches of this process, which the buffers of its
-        // senders already limit.
+        // A link's queue has two limits. A batch of another process gets the lower one, because its sender sends a
+        // bounced batch again. Other frames are not sent again, so they get the higher limit. So do the batches of this
+        // process, which the buffers of its senders already limit.
         let is_foreign_batch = came_from.is_some() && packet.is_batch();
         let node = packet.to.node;
+        // A process that is shutting down relays no batches, and no batch is sent to a node that is leaving.
         if (is_foreign_batch && self.shutdown.is_draining()) || (packet.is_batch() && self.is_leaving(node)) {
             return false;
         }

@@ -436,7 +436,7 @@ impl Link {
     }
 
     /// Takes the credit that the peer has returned, continues long messages, and tells refused senders to try again.
-    /// `totals` has one element for each of the first `classes`, in the same order.
+    /// `totals` has the returned credit for each element of `classes`, in the same order. Further classes get none.
     fn receive_credit(&self, classes: &mut [SendState], totals: &[Total]) {
         for (outgoing, &freed) in classes.iter_mut().zip(totals) {
             if outgoing.window.credit(freed) {

@@ -271,7 +271,7 @@ fn check_directory_fits(settings: &Settings, durable: &Durable) -> Result<(), St
     if let Some(expected) = token_worker_id(settings).filter(|worker| *worker != durable.node) {
         return Err(StartError::OtherWorker { found: durable.node, expected });
     }
-    // After a recovery or a restore, this node is the only voter of the new cluster.
+    // A "new successor" is a node that a recovery or a restore has just made the only voter of a new cluster.
     if settings.offer.never_votes && durable.is_new_successor() {
         return Err(StartError::MustVote);
     }
@@ -316,8 +316,8 @@ fn new_replica(settings: &Settings, durable: Durable, now: Nanos) -> Replica {
              its data directory has a file `members` or `*.damaged-*`"
         );
     }
-    // Such a node must not bootstrap a cluster. Nor must a worker with a join token: its cluster exists, because that
-    // cluster has issued its certificate.
+    // A node that has lost its log must not bootstrap a cluster. Nor must a worker with a join token: its cluster
+    // exists, because that cluster has issued its certificate.
     if is_log_lost || token_worker_id(settings).is_some() {
         replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
     }
@@ -330,6 +330,7 @@ fn has_lost_its_log(settings: &Settings, durable: &Durable) -> bool {
     let has_damaged_log = settings.storage.directory().is_some_and(store::has_damaged_log);
     // A join list is "recalled" if it was saved by an earlier start, and the operator has given none for this one.
     let is_given_several_addresses = settings.join.len() > 1 && !settings.is_join_recalled;
+    // `had_others` says that the node knew other nodes before it restarted.
     let expects_former_cluster = settings.had_others && !is_given_several_addresses;
     durable.genesis.is_none() && (expects_former_cluster || has_damaged_log)
 }

@@ -79,6 +79,7 @@ impl Router {
                 {
                     let mut tables = self.0.lock();
                     let served = tables.shutdown.served;
+                    // The drain ends if no frame was served since the last check, and no peer may still send a batch.
                     if std::mem::replace(&mut served_before, served) == served && tables.shutdown.is_confirmed() {
                         return;
                     }

@@ -107,8 +107,8 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_
                 }
             }
             DialAction::Dial(head_start) => {
-                // Dial again immediately after a long link, and almost immediately after a short one. If the last dial
-                // led to no link, the pause grows.
+                // Dial again immediately after a link that lasted long, and almost immediately after one that ended
+                // soon. If the last dial led to no link, the pause grows.
                 if last_dial_at.elapsed() > BACKOFF_RESET {
                     attempt = 0;
                 } else if shared.take_was_up(addr) {

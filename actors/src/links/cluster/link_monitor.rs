@@ -179,7 +179,7 @@ async fn nudge(link: &Link) {
     loop {
         link.wait_for_activity().await;
         for pause in NUDGE_PAUSES {
-            // Any other frame has the same effect, so wait until no more frames are sent.
+            // Any later frame reveals a loss as well as a nudge does, so wait for a pause in which no frame is sent.
             let mut before = link.frames();
             loop {
                 sleep(pause).await;

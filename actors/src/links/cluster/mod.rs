@@ -179,7 +179,7 @@ struct TargetState {
     reported: Option<NodeId>,
     /// True if a link to this node was up since the last dial.
     was_up: bool,
-    /// The reasons reported so far.
+    /// The refusals that were reported for this address, so that none is reported twice.
     refused: Vec<Refusal>,
     /// The cause of the failure of the last dial, until there is a link.
     fault: Option<LinkFault>,

@@ -4,6 +4,8 @@
 //! Suppose that a client asks node A for the log of a task that runs on node B. Node A then requests the log from B
 //! part by part, each on a connection of its own. B responds as soon as there is output after the requested offset.
 //!
+//! In this module, *output* means the text of that log, and not a task's result.
+//!
 //! A request begins with four magic bytes. They tell whether a [`LogView`] follows, which older nodes do not know.
 //!
 //! # Invariants

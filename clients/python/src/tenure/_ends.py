@@ -225,5 +225,6 @@ CROWDED_WAIT = 0.25
 #: Pause in seconds after a response, for each unfinished task. The node's work for a poll grows with their number.
 PAUSE_PER_TASK = 0.00005
 
-#: Time in seconds for which a thread waits for new tasks. It keeps the connections of a dropped client open.
+#: Time in seconds for which an idle thread waits for new tasks. It is short, because the thread keeps the connections
+#: of a dropped client open.
 THREAD_IDLE_MAX = 0.05

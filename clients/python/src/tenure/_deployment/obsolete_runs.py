@@ -142,6 +142,7 @@ class ObsoleteRuns:
 
 def _functions_of(kind: str) -> list[TaskFunction[Any, Any]]:
     """Return the functions for a task type, including those that only a worker of the project would have loaded."""
+    # `MARKED` has the task functions that this process has defined so far.
     if all(function.kind != kind for function in list(MARKED.values())):
         Project.current.load_tasks()
     return [function._as_defined() for function in list(MARKED.values()) if function.kind == kind]
@@ -151,7 +152,7 @@ def _has_never_begun(run: View) -> bool:
     """Return true if a run is waiting, and no worker has done more than refuse its input."""
     if run["state"] != "pending":
         return False
-    # A pause has no typed cause. If a worker words it differently, the run stays, which is the safe side.
+    # The cause of a pause is only a message. If a worker words it differently, the run is not cancelled, which is safe.
     is_refused = run.get("pause") and run["pause"]["why"].startswith("the input does not fit")
     return not run["attempts"] or bool(is_refused and _has_no_trace_of_work(run))
 

@@ -93,6 +93,7 @@ class Parameters:
             warn(remarks)
             claims = self.claims(args, kwargs, unchecked, objects)
         # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
+        # Text that ends in a mark lacks none. The longer form needs only `MARK`, and a single value also `GIVEN`.
         ending = "" if text[-1] in (GIVEN, DEFAULT) else MARK if text.startswith(_CALL) else MARK + GIVEN
         # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
         if not needs_no_conversion and text[-1] == "}" and self._would_misread(args, kwargs):
@@ -133,7 +134,8 @@ class Parameters:
         bound.arguments.update(defaults)
         if bound.kwargs:
             return encode(args, kwargs)
-        # The receiver has its own defaults, so the objects in these are kept out of the claims.
+        # The receiver uses its own defaults, so the objects in ours must stay out of the claims. A separate
+        # `with_objects` collects them, and that collection is discarded.
         values = with_objects(partial(to_json, defaults))[0]
         values.update(to_json({name: it for name, it in bound.arguments.items() if name in given}))
         marks = "".join([GIVEN if one.name in given else DEFAULT for one in self._positional])
@@ -205,6 +207,7 @@ class Parameters:
     @cached_property
     def expected(self) -> ExpectedArguments:
         """The annotations of the parameters. They are read late, since they may name a class below the function."""
+        # The annotations are certain to apply unless a decorator may change the arguments.
         signature, is_certain = self._consumer_signature, not hasattr(self._outermost_consumer, "__wrapped__")
         if all(one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in signature.parameters.values()):
             signature = self._signature
@@ -220,6 +223,7 @@ class Parameters:
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`TypeError` if a call with these arguments certainly does not fit."""
+        # If the function has a decorator, the arguments may fit `_consumer_signature` instead of the function's own.
         self._bind(args, kwargs, self._decorator_signature and self._consumer_signature)
 
     def has_name(self, name: str, count: int) -> bool:
@@ -277,6 +281,8 @@ class Parameters:
         first = self._positional[0] if self._positional else None
         is_scalar = self.expected.first.is_scalar
         has_scalar_default = first and first.annotation is first.empty and isinstance(first.default, (str, int, float))
+        # The object cannot be the first argument if that parameter is annotated as a scalar. Unless the object is
+        # empty, a scalar default counts, too, and so does a function that cannot be called with one argument.
         if not (
             is_scalar or (value and has_scalar_default) or (value and self._rejects_single_argument)
         ) or _is_hook_input(value):

@@ -114,6 +114,7 @@ def _check_classes(form: dict[str, Any]) -> None:
 
     With a stand-in, ``except`` could take another branch than in earlier attempts.
     """
+    # `classes` has the error's class and then its bases, without those that the writer could not find by name.
     own = form["classes"][0]
     if find_class(own) is None and is_imported(own):
         raise ValueError(f"the class `{own}` does not exist")
@@ -127,10 +128,12 @@ def _class_named(name: str, stored: list[str]) -> type | None:
     """Return one of the ``stored`` classes of an error. Raises :class:`ValueError` if its new module is uncertain."""
     if found := find_class(name):
         return found
-    # A class may have the name of one of its bases.
+    # A class counts as moved only if its old module is not imported. The other stored classes are no candidates,
+    # because a class may have the same name as one of its bases.
     moved = [] if is_imported(name) else [cls for cls in moved_errors(name) if name_of(cls) not in stored]
     if not moved:
         return None
+    # A replacement for the first class must derive from all the stored bases that this process can find.
     bases = [*filter(None, map(find_class, stored[1:]))] if name == stored[0] else []
     fitting = [cls for cls in moved if all(issubclass(cls, base) for base in bases)]
     module, _, path = name.partition(":")

@@ -59,6 +59,7 @@ class Expected:
         except RecursionError:
             return value, False  # The encoder names the cause.
         self._remark_misfit(notes, remarks)
+        # A misfit causes no warning if a decorator may convert the value, but JSON may still lose its types.
         loss = notes.loss or (notes.misfit and not self._is_certain and loss_in(value))
         if loss and not notes.is_ambiguous:
             remarks.append(f"{self.subject} changes on its way: {loss}; {KEEP_TYPES}")

@@ -102,10 +102,11 @@ def _values(form: list[Any]) -> Any:
 
 
 def _strings(items: list[Any], storage: str, has_na: bool) -> Any:
-    """Return an array of strings. Without pyarrow, pandas keeps the same strings in objects."""
+    """Return an array of strings. If pyarrow is missing, they are stored as Python objects instead."""
     import numpy
     import pandas
 
+    # `has_na` says that the dtype marks a missing value with `pandas.NA`, and not with NaN.
     options = {} if has_na else {"na_value": float("nan")}
     if options and "na_value" not in inspect.signature(pandas.StringDtype).parameters:
         # Before version 2.3, pandas has objects in place of this dtype.

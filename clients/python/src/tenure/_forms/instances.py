@@ -186,7 +186,7 @@ def annotated_classes(cls: type) -> list[type]:
 
 
 def places_in(value: Any) -> Iterator[Place]:
-    """Yield the places in all dataclasses and models of a value."""
+    """Yield the fields that :meth:`Layout.places` selects, for all dataclasses and models in a value."""
     for part in parts_of(value):
         cls: Any = type(part)
         if cls not in PLAIN and (models.is_model(cls) or dataclasses.is_dataclass(cls)):
@@ -206,5 +206,5 @@ def _is_same(restored: Any, value: Any) -> bool:
     return (restored == value) is True and not isinstance(value, (set, frozenset))
 
 
-#: The configuration that a dataclass of the standard library has in effect.
+#: The pydantic configuration that corresponds to a dataclass of the standard library: unknown fields are forbidden.
 _STRICT = {"extra": "forbid"}

@@ -177,6 +177,7 @@ def default_of(cls: Any, name: str, others: dict[str, Any]) -> Any:
     # From pydantic 2.10 on, a factory may take the other fields.
     data = {"validated_data": others} if getattr(field, "default_factory_takes_validated_data", False) else {}
     value, own = field.get_default(call_default_factory=True, **data), field.validate_default
+    # The field's own setting for validating its default overrides the setting of the class.
     if getattr(cls, "__pydantic_config__", {}).get("validate_default") if own is None else own:
         with suppress(ValueError):  # Only a validator of the class may understand the default.
             return validated_field(cls, name, value)

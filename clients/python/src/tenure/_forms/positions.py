@@ -76,6 +76,8 @@ def check_places(places: Iterable[Place], claims: Claims, remarks: Remarks) -> N
     enums, tuples = claims.get("enums", {}), claims.get("tuples", {})
     for key, classes, _ in places:
         held = claims.get("places", {}).get(key, {})
+        # `held` has the classes that the caller has sent at this place. Each one that our annotation does not name is
+        # compared with the classes that the annotation names instead.
         for name in sorted(held.keys() - {*map(name_of, classes)}):
             others = [cls for cls in classes if name_of(cls) not in held]
             if name in enums:

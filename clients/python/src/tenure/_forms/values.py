@@ -162,7 +162,7 @@ def canonical(value: Any) -> str:
     return with_sorted_sets(json_text(to_json(value, is_exact=True)))
 
 
-# `sets.py` sorts the members of a set by this text, but cannot import it without an import cycle.
+# `sets.py` sorts the members of a set by their canonical JSON, but importing `canonical` there would be a cycle.
 sort_by(canonical)
 
 
@@ -283,7 +283,7 @@ def as_builtin(value: Any) -> Any:
     is_lazy = _is_instance(value, "django.utils.functional", "Promise") and hasattr(value, "casefold")
     if not (is_number or is_lazy) or not _BY_CLASS.keys().isdisjoint(type(value).__mro__):
         return value
-    # The item of a `longdouble` is itself, because a float cannot hold it.
+    # For a `longdouble`, `item` returns the numpy value unchanged, because a float cannot hold it.
     return value.item() if is_number else str.__str__(str(value))
 
 

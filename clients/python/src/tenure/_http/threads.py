@@ -133,6 +133,7 @@ class Acquisition(Generic[C]):
         return self._acquire().__await__()
 
     async def __aenter__(self) -> C:
+        # `is_work_of` is true in the asyncio task that has opened the block, and in work that runs on its behalf.
         if self._held is not None and is_work_of(self._task, getattr(self._held, "_held", None)):
             raise RuntimeError("this task is already in a block of this request, which cannot be entered twice")
         held = await self

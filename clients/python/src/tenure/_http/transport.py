@@ -165,7 +165,7 @@ class _Connections:
 
     def reload_ca(self) -> None:
         """Reload the CA certificates from their file. They change when the secret of the cluster is replaced."""
-        with suppress(OSError, ValueError):  # The last usable text stays in use.
+        with suppress(OSError, ValueError):  # The last valid certificates stay in use.
             text = self._file.read_text("utf-8-sig") if self._file and self._file.is_file() else ""
             if text and text != self._authority:
                 self.tls, self._authority = ssl.create_default_context(cadata=text), text
@@ -286,7 +286,8 @@ class Transport:
         failure: TenureError | None = None
         # The nodes that have refused the token, each with its error.
         refusals: dict[str, TenureError] = {}
-        # The refusal of a later try must not hide that an earlier one may have worked.
+        # `maybe_applied` records that some try may have executed the write, so that the error of a later try does not
+        # hide that. `is_in_doubt` says the same about the earlier tries with this identity.
         is_write, maybe_applied = method != "GET", bool(identity and identity.is_in_doubt)
         if is_write and path.startswith(WORK_PATHS):
             self.check_guards()
@@ -607,7 +608,8 @@ class Transport:
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise Unreached(str(error) or type(error).__name__, sent=False, hint=_certificate_hint(error)) from None
-        # `Line` wraps the socket, and fails after `try_limit` seconds without progress. It gets two checks of the node.
+        # `Line` wraps the socket, and fails after `try_limit` seconds without progress. Its two callbacks
+        # check on another connection that the node is alive, and that it reaches the master.
         line = Line(connection.sock, try_limit, partial(self._is_alive, node), partial(self._has_master, node), longest)
         try:
             try:
@@ -657,7 +659,8 @@ class Transport:
                 idle = pool.idle.get(node)
                 if not idle:
                     break
-                # The newest one is reused, so the extra connections from a burst grow old, and are closed.
+                # The oldest connection is taken only if it has expired, and is then closed below. Otherwise the newest
+                # one is reused, so that the extra connections from a burst stay idle and expire.
                 connection, since = idle.pop(-1 if now() - idle[0][1] < IDLE_MAX else 0)
             if now() - since < IDLE_MAX and not _is_closed(connection):
                 return connection, is_local or is_encrypted

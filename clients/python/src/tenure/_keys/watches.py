@@ -111,7 +111,7 @@ class KeyWatcher:
         return self._page("") if self._has_snapshot else None
 
     def _page(self, after: str) -> Any:
-        """Return the page after this key. The first page determines the cluster, and any other cluster is a gap."""
+        """Return the page after this key. Raises ``compacted`` if it is from another cluster than the first page."""
         reply = self._poller.http.send("GET", f"{self._path}&after={escape(after)}")
         if cluster := cluster_header(reply.headers.get(CLUSTER_ID)):
             if after and self._cluster and cluster != self._cluster:

@@ -54,7 +54,8 @@ class Instance(Shape):
     def _from_other(self, value: Any, notes: Notes) -> Any:
         """Return the instance that a value of another class stands for."""
         fits = isinstance(value, (int, float) if self._cls is float else self._cls)
-        # The instances of any other class may travel as a registered base, or as whatever its decoder returns.
+        # An instance of a class outside `_SCALARS` may arrive as a registered base class, or as whatever its decoder
+        # returns. So a mismatch does not prove that the code has changed.
         is_opaque = self._cls not in _SCALARS
         return value if fits else notes.reject(value, self.name, is_doubtful=is_opaque)
 
