@@ -136,6 +136,7 @@ pub(crate) async fn forward_events(
             event = events.next() => {
                 let Some(event) = event else { return };
                 log(&event);
+                // Passes the event to the application's `Members` streams.
                 sightings.note(&event);
                 forwarder.forward(event);
             }

@@ -56,8 +56,8 @@ pub struct TaskCx {
     parent: Option<TaskId>,
     survive_outage: Duration,
     allocation: Allocation,
-    /// True if a command must keep its result small, because the task is one of many in a job. The first children of a
-    /// step are exempt; see `CHILDREN_WITH_LARGE_RESULTS`.
+    /// True if the task is a member of a job, so that its command must keep its result small. The children of a step
+    /// also form a job, but this is false for the first few of them; see `CHILDREN_WITH_LARGE_RESULTS`.
     pub(crate) is_member: bool,
     has_steps: bool,
     is_child: bool,

@@ -62,7 +62,7 @@ pub(super) struct ActiveStep<'a> {
     is_start: bool,
     /// Set when the code of the step begins. This field and the next are flags that can be set through `&self`.
     pub(super) began_code: OnceLock<()>,
-    /// Set if it is a wait that may take a signal, or has taken one. Such a wait is withdrawn if it loses a race.
+    /// Set if the step is a wait that may take a signal, or has taken one. Such a wait is withdrawn if it loses a race.
     may_take_signal: OnceLock<()>,
     /// Set if a withdrawal, an operator or a replay has reset its stored record, so that the step happens again.
     reopened: OnceLock<Reopening>,
@@ -175,8 +175,8 @@ impl<'a> ActiveStep<'a> {
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
         }
-        // New work follows. First store the races that the handler has decided, and withdraw the waits that it has
-        // dropped, so that they take no further signal.
+        // New work follows. First store the winners of the races that the handler has decided, and withdraw the waits
+        // that it has dropped, so that they take no further signal.
         if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
             decide_race(self.cx.journal());
             self.stop_if_halted().await;
@@ -419,7 +419,8 @@ impl<'a> ActiveStep<'a> {
             );
             journal.halt(TaskError::suspended(Suspension::pause("", &why)));
         } else if has_lost_race && is_order_stored {
-            // Every attempt decides this race alike. If the loser is a wait for a signal, it must be withdrawn.
+            // The cluster has stored the order in which the winner ended, so every attempt decides this race alike. If
+            // the loser is a wait for a signal, it must be withdrawn.
             journal.open().note_loser(self.ticket);
             self.may_take_signal.get().into_iter().for_each(|()| journal.note_cancelled(&self.name));
         } else if has_lost_race {
@@ -433,6 +434,8 @@ impl<'a> ActiveStep<'a> {
             let mistake = if may_have_run { interrupted(&self.name, why) } else { TaskError::mistake(why) };
             journal.lost_race.get_or_init(|| mistake);
         } else if !matches!(phase, StepPhase::Parked | StepPhase::Deferred) {
+            // No race explains the drop, and the step was not waiting for the cluster (`Deferred` is like `Parked`, but
+            // continues only in the next attempt).
             let why = format!("the step {name} was dropped before its end; use its own `timeout`, not one around it");
             journal.halt(TaskError::retry(why));
         } else if self.cx.is_cancelled() {

@@ -284,6 +284,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             active.send(StepAction::Undo { fence, by }).await;
         } else if failed_tries.is_none() && !is_patch {
             // The code may be interrupted after its side effect, so the cluster must know of the step beforehand.
+            // `blame` records it as the step that is responsible if the attempt fails.
             blame(cx, &active.name).await;
         }
         await_lease(active).await;

@@ -223,8 +223,8 @@ impl<'a> WorkflowDriver<'a> {
     fn poll_turns(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
         let journal = self.cx.journal();
         let next = journal.open().next();
-        // The end number of the event. New work comes after all stored steps, and zero means that there is no order to
-        // keep.
+        // `next` is what the open steps can do next, and `order` is its end number. New work comes after all stored
+        // steps, and zero means that there is no order to keep.
         let order = match next {
             NextStepEvent::Nothing => return Poll::Ready(()),
             NextStepEvent::Return(_, order) => order,
@@ -246,7 +246,8 @@ impl<'a> WorkflowDriver<'a> {
         let is_behind = || journal.open().lacks_end_before(order);
         let has_active = journal.open().has_active();
         // `Held` means that only the loser of a stored race could continue, which pauses the task (see
-        // `handler::races`). Before that, the handler also gets this time if it is only possibly busy.
+        // `handler::races`). To avoid that pause, the handler gets time to catch up even if it is not certain that it
+        // is busy.
         let may_avert_pause = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
         if (other_work == OtherWork::Certain || may_avert_pause) && !has_active && is_behind() {
             ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
@@ -265,8 +266,8 @@ impl<'a> WorkflowDriver<'a> {
                 }
                 context.waker().wake_by_ref();
             }
-            // The branch of a stored race's loser may still be busy outside of steps, so the journal must not insist
-            // that the handler repeats the race which this step has won.
+            // This step may have won a race in an earlier attempt. If the loser's branch is still busy outside of
+            // steps, it has not reached its step yet, so the journal must not insist that the race is repeated.
             NextStepEvent::Return(ticket, _) if other_work != OtherWork::None => {
                 journal.open().note_busy_return(ticket)
             }

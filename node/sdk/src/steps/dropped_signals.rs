@@ -60,7 +60,7 @@ pub(super) enum Reopening {
 
 impl Reopening {
     pub(super) fn of(step: &StepRecord) -> Option<Self> {
-        // A withdrawn wait still has its timeout.
+        // A withdrawn wait still has its timeout (`until`), so a wait without a timeout was reset by an operator.
         let is_discarded = step.kind == StepKind::Signal && step.until.is_none();
         let reopening = if is_discarded { Self::DiscardedSignal } else { Self::Repetition };
         (step.began.is_none() && step.outcome.is_none()).then_some(reopening)

@@ -97,11 +97,15 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
         for step in &steps {
             let can_be_kept = step.kind != StepKind::Run || matches!(step.outcome, Some(StepOutcome::Value(_)));
             let is_kept = can_be_kept && wanted.kept_steps.contains(&step.name);
+            // `Joined` is the outcome of a step with children. If the operator keeps such a step, its failed children
+            // still run again. `is_discarded_failure` marks a failed step that every replay repeats.
             let is_continued_by_name = is_kept && matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
             let runs_again = step.is_discarded_failure || is_continued_by_name;
             let mut repeat = |name: &String, is_in_child: bool| {
                 preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
             };
+            // `is_repeated_by_replay` marks a step that was not undone, but runs again because another step was undone.
+            // In the `else` branch, the replay continues the step, and may repeat steps inside its children.
             if step.is_repeated_by_replay && !is_kept {
                 repeat(&step.name, false);
             } else if (runs_again || step.outcome.is_none()) && (is_kept || is_before_rerun(step)) {
@@ -186,7 +190,7 @@ async fn send(client: &Client, mut request: Replay) -> Result<Vec<Replayed>, Err
     Ok(results)
 }
 
-/// Returns the replay, unless the task was left out.
+/// Returns the replay, unless the task was left out. `Without` is a replay that lacks the result of a dependency.
 pub(super) fn submitted(result: Replayed) -> Option<Submitted> {
     if let Replayed::Submitted(replay) | Replayed::Without(replay, _) = result { Some(replay) } else { None }
 }

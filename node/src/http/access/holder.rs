@@ -278,6 +278,8 @@ impl TokenHolder {
     /// Returns an error unless the token was valid at most `age` before this call.
     pub(crate) async fn confirm_within(&self, age: Duration) -> Result<(), Error> {
         let asked = Instant::now();
+        // No look-up is needed if the token has ended, or was confirmed recently enough. This is checked again under
+        // the lock, because a concurrent look-up may have finished meanwhile.
         let is_decided = || self.end().is_some() || *self.confirmed.lock() + age >= asked;
         if !is_decided() {
             let _look_up_guard = self.look_up_lock.lock().await;

@@ -40,7 +40,7 @@ use super::holder::TokenHolder;
 pub(crate) struct Limited {
     /// The unrestricted client.
     client: Client,
-    /// `None` if the request needed no token. It may then do nothing.
+    /// `None` if the request has passed without a token, as at a public endpoint. Its calls are then denied.
     holder: Option<Arc<TokenHolder>>,
 }
 

@@ -271,6 +271,7 @@ impl Staging {
             let Some(note) = directory.note else { continue };
             let (path, new) = (self.root.join(name), new_times.local_time(note));
             let old = fs::metadata(&path).ok().map(|found| modified_ns(&found));
+            // `new` is the time of the command's change to the directory, if any, and `old` its present local time.
             let time = if is_whole { new.or(old) } else { old.or(new) };
             times.push((path, time.unwrap_or(note.modified_ns)));
         }

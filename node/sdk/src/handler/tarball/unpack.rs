@@ -36,7 +36,8 @@ pub(crate) struct Unpacker<'a> {
     /// The names at or below which files are hashed.
     hashed: &'a [PathBuf],
     unpacked: Unpacked,
-    /// The names at the top that were sent by themselves. They stay when `.` is replaced by a version without them.
+    /// The top names that were sent as separate paths, and not as a part of `.`. They stay when `.` is replaced by a
+    /// version without them.
     separately_sent: BTreeSet<OsString>,
     /// The directories that were sent with a modification time.
     directories: BTreeMap<PathBuf, u64>,
@@ -179,6 +180,7 @@ impl<'a> Unpacker<'a> {
             names.retain(|name| !self.separately_sent.contains(name));
             return names.iter().try_for_each(|name| self.remove(Path::new(name)).map(drop));
         };
+        // If no earlier archive has brought this top name, it counts as sent separately.
         if !self.has(top) {
             self.separately_sent.insert(top.to_owned());
         }

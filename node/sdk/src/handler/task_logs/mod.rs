@@ -1,4 +1,4 @@
-//! The output of attempts while they run, for `tenure task logs`.
+//! Task logs: the output of attempts while they run, for `tenure task logs`.
 //!
 //! A command writes to stdout and stderr, and a handler calls [`TaskCx::log`](crate::handler::task_cx::TaskCx::log).
 //! The node that runs the attempt stores both in their order of arrival. It keeps the output in files of its data
@@ -87,7 +87,7 @@ struct WritingAttempt {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct AttemptLogState {
-    /// The number of parts that wait for the disk.
+    /// The number of write requests that wait for the disk.
     waiting: usize,
     has_output: bool,
     is_closed: bool,
@@ -235,6 +235,7 @@ impl TaskLogStore {
     /// of failed attempts and the task history. Returns true if there is enough space.
     fn free_disk_space(&self, data: &Path, up_to: Worth) -> bool {
         if DiskShortage::of(data, 0).exists() {
+            // Reports are the files into which running commands write their effects and their progress.
             spare::trim_reports(data);
             if self.table.get().is_some() {
                 self.table().free_disk_space(data, 0);
@@ -445,7 +446,8 @@ impl WritingAttempt {
     }
 }
 
-/// Returns the part of `WAITING_MAX` that this output takes. Short lines also take memory.
+/// Returns the part of `WAITING_MAX` that this output takes. It includes a fixed cost for the request, because many
+/// short lines take far more memory than their bytes.
 fn cost(chunk: &[u8]) -> u32 {
     u32::try_from(chunk.len()).unwrap_or(u32::MAX / 2) + REQUEST_COST
 }

@@ -270,7 +270,7 @@ impl LogTable {
             if let Some(bytes) = self.content(log, piece, begin - piece.start, len) {
                 return LogExcerpt { offset: begin, bytes, is_end: begin + len == end && pieces.peek().is_none() };
             }
-            // A cleaner may have removed the file.
+            // The file may have been deleted, for example by `spare`, so continue with the next piece.
             next = end;
         }
         LogExcerpt { offset: next.max(self.end(log)), bytes: Bytes::new(), is_end: true }

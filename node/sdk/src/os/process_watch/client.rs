@@ -130,7 +130,7 @@ impl SharedProcessWatch {
     /// Returns the sessions of this cluster that have not ended.
     fn live_sessions(&self, cluster: Option<ClusterId>) -> BTreeSet<SessionId> {
         let mut sessions = self.sessions.lock();
-        // A session that has ended has another validity than `Until`.
+        // Only a session that has not ended has the validity `Until`.
         sessions.retain(|_, (_, validity)| matches!(*validity.borrow(), Validity::Until(_)));
         sessions.iter().filter(|(_, (opened_in, _))| *opened_in == cluster).map(|(session, _)| *session).collect()
     }

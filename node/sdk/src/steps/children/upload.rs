@@ -81,6 +81,8 @@ impl<'a, T> ChildUpload<'a, T> {
 
     /// Sends the remaining children in parts, and returns the step's record. The cluster already has `sent` children.
     async fn send(&mut self, active: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
+        // In a replay, `former_job` has the children of the replayed task that this step continues. Ordering the new
+        // children, by sorting or to match those children, requires that all of them are encoded first.
         let former_job = active.former_job.get();
         if self.needs_sorting || former_job.is_some() {
             let rest = active.value_or_halt(self.encode_rest()).await;

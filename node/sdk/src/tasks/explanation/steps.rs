@@ -188,7 +188,8 @@ impl ExplanationFacts {
         })
     }
 
-    /// Returns a reason if the task is dead, and keeps queued signals for a replay that it does not have yet.
+    /// Returns a reason if the task is dead and has queued signals that only a replay can receive, but has not been
+    /// replayed yet.
     pub(super) fn stranded_signals(&self) -> Option<Reason> {
         let known = self.details.as_ref().filter(|known| known.queued_signals > 0 && known.stage.is_dead())?;
         let (signals, id) = (counted(known.queued_signals, "queued signal"), self.task.id);
