@@ -58,8 +58,8 @@ impl Engine {
         self.generation = 0;
         self.rejoin_at = now;
         self.emit(ViewEvent::SelfDeclaredDown, effects);
-        // This node may have missed that members have left. Let a relay correct its table before new nodes copy it,
-        // because these have no tombstones.
+        // This node may have missed that members have left. A relay should correct its table before new nodes copy it,
+        // because new nodes have no tombstones, the records by which a node recognises members that it has forgotten.
         if let Some(relay) = self.choose_relay(self.me().node) {
             self.send_digest(relay.addr, effects);
         }

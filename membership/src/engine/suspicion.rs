@@ -44,7 +44,7 @@ impl Engine {
         if self.is_suspect(&name, generation) && self.accused.insert(name.node) {
             self.timers.set(now + self.timing.probe_rtt, DueTimer::Recheck { name, left: RECHECKS - 1 });
             if self.is_confined() {
-                // The voters may know that the member has left.
+                // This node reaches only the voters directly, and they may know that the member has left.
                 self.sync_soon(now);
             }
         }

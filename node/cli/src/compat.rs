@@ -54,7 +54,7 @@ pub(crate) async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> 
     Ok(KnownFields::of(cluster).await?.places)
 }
 
-/// Returns true if the rows of lists have [`Task::is_cleanup`] and [`Task::after`].
+/// Returns true if the tasks in a listing have [`Task::is_cleanup`] and [`Task::after`].
 pub(crate) async fn lists_relations(cluster: &Cluster) -> Result<bool, Diagnostic> {
     Ok(cluster.fetch(status::STATUS.at(())).await?.version >= Some(Version::V9.0))
 }

@@ -165,7 +165,7 @@ fn row(task: &Task, now: CurrentTime, output: &Output) -> Vec<String> {
         Some(node) => format!("{node}: {progress}"),
         None => progress.to_string(),
     });
-    // `standing` says at which of its steps a workflow is.
+    // `standing` says why a workflow has no running attempt: it sleeps, is paused or is closing.
     let detail = match (standing::summary(task), task.message.as_ref().or(progress.as_ref()).or(task.label.as_ref())) {
         (Some(standing), Some(other)) => format!("{standing}; {other}"),
         (Some(standing), None) => standing,

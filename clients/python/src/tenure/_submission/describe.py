@@ -116,7 +116,8 @@ def _fields_by_name(kind: str, call: Call[Any], way: Way | None) -> dict[str, An
     new = {"kind": kind, "payload_text": text}
     if way is None or isinstance(call, Shorthand) or len(call.args) != 1 or not text.startswith("["):
         return new
-    # A worker never splits an input that has the header. The white space would change the bytes that identify a task.
+    # The only argument is a list. A header tells the worker not to split it into several arguments. Keeping the white
+    # space would do that too, but would change the bytes that identify a task.
     return {**new, "headers": headers_for(kind, {}, seal_for(text.encode(), None), seal_place=1)}
 
 

@@ -123,6 +123,7 @@ def _seed_from_environment() -> int:
 
 def _injected(fault: dict[str, Any], call_starts: list[float]) -> InjectedFault:
     began, ended = fault["began_ms"] / 1000, fault["ended_ms"] / 1000
+    # From the call that was running when the fault began, to the last call that began before the fault ended.
     calls = range(max(bisect.bisect(call_starts, began) - 1, 0), bisect.bisect(call_starts, ended))
     nodes = [int(name.removeprefix("n")) - 1 for name in fault["nodes"]]
     return InjectedFault(fault["fault"], nodes, fault["is_crash"], calls, began, ended)

@@ -194,7 +194,7 @@ impl TaskPrinter {
     }
 
     /// Resets the print position for another attempt, and tells the user that it begins, unless the previous attempt
-    /// was handed back by its worker.
+    /// never started.
     fn move_to(&self, attempt: u32, task: Option<&Task>, printed: &mut PrintPosition) {
         if attempt == printed.attempt {
             return;

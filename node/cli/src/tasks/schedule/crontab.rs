@@ -39,7 +39,7 @@ pub(super) struct Crontab {
 pub(super) enum CrontabFormat {
     /// As `crontab -l` prints it.
     User,
-    /// As `/etc/crontab`, with a user between the date and the command.
+    /// As `/etc/crontab`, with a user between the time fields and the command.
     System,
 }
 
@@ -136,15 +136,15 @@ fn job(
     }
 }
 
-/// Removes the first word and the blanks behind it, if more follows.
+/// Removes the first word and the blanks after it, and returns the word. Returns `None` if nothing follows it.
 fn take_word(text: &mut &[u8]) -> Option<String> {
     let (word, rest) = text.split_at(text.iter().position(u8::is_ascii_whitespace)?);
     *text = Some(rest.trim_ascii_start()).filter(|rest| !rest.is_empty())?;
     Some(String::from_utf8_lossy(word).into_owned())
 }
 
-/// Splits the text behind the date into the command and its input, which begins after the first `%`. In the command,
-/// `\%` is a percent sign, and `\\` is one backslash.
+/// Splits the text after the time fields into the command and its input, which begins after the first `%`. In the
+/// command, `\%` is a percent sign, and `\\` is one backslash.
 fn split(mut text: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
     let mut command = Vec::new();
     loop {
@@ -159,7 +159,8 @@ fn split(mut text: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
     }
 }
 
-/// Returns the input of a command. Each `%` ends a line, `\%` is a percent sign, and the last line gets its end.
+/// Returns the input of a command. Each `%` ends a line, `\%` is a percent sign, and a final newline is added if it is
+/// missing.
 fn input(mut text: &[u8]) -> Vec<u8> {
     let mut input = Vec::new();
     loop {

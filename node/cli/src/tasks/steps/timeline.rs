@@ -168,7 +168,7 @@ const SHOWN_MAX: usize = 20;
 /// Maximum length of a value or an error, in bytes.
 const TEXT_MAX: usize = 60;
 
-/// The same for the format `wide`.
+/// Maximum length of a value or an error in the format `wide`, in bytes.
 const WIDE_TEXT_MAX: usize = 1_000;
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ impl LogCursor<'_> {
         self
     }
 
-    /// Reads only one stream of a command that keeps them apart.
+    /// Reads only one stream, for a command whose stdout and stderr are logged separately.
     pub(crate) fn only(mut self, stream: OutputStream) -> Self {
         self.query.stream = Some(stream.to_string());
         self
