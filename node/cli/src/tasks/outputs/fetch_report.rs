@@ -95,12 +95,14 @@ impl FetchReport {
         }
         if let Some((count, names)) = self.unowned_leftovers.summary("file") {
             output.warning(&format!(
-                "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: {names}"
+                "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: \
+                 {names}"
             ));
         }
         if let Some((count, names)) = self.touched.summary("path") {
             output.note(format!(
-                "touched {count} that changed after the sending, so that make treats the results as out of date: {names}"
+                "touched {count} that changed after the sending, so that make treats the results as out of date: \
+                 {names}"
             ));
         }
         if let Some(name) = &self.outdated_schedule {
