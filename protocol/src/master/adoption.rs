@@ -58,7 +58,7 @@ impl Master {
     /// Renews the sessions that must survive the `Expire` command, which the caller adds next and which ends all
     /// sessions that are due.
     pub(super) fn prolong_sessions(&self, now: Nanos, commands: &mut Vec<Command>) {
-        let prolonged = self.workers.due().filter(|worker| self.is_prolonged(now, worker));
+        let prolonged = self.workers.expiring().filter(|worker| self.is_prolonged(now, worker));
         let sessions: Vec<_> = prolonged.filter_map(|worker| Some(worker.session.as_ref()?.session)).collect();
         if !sessions.is_empty() {
             commands.push(Command::Renew { sessions });

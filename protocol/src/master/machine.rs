@@ -609,7 +609,7 @@ impl Master {
     /// Refreshes the table of workers, and returns the number of further grants that may be in flight.
     fn remaining_grants(&mut self, time: ClusterTime) -> usize {
         self.workers.refresh(time);
-        UNDER_WAY_MAX.saturating_sub(self.workers.reserved())
+        UNDER_WAY_MAX.saturating_sub(self.workers.grants_in_flight())
     }
 
     /// Proposes a grant, and counts it until the log has accepted or rejected it.

@@ -97,13 +97,9 @@ impl WorkerState {
 
     /// Returns true if a grant under this session may be dispatched on the current link.
     pub(super) fn may_dispatch_under(&self, session: SessionId) -> bool {
-        self.is_linked
-            && self.is_welcome
-            && !self.is_dead
-            && self
-                .greeted
-                .and_then(|incarnation| self.session_of(incarnation))
-                .is_some_and(|own| own.session == session)
+        let current = self.greeted.and_then(|incarnation| self.session_of(incarnation));
+        let is_current_session = current.is_some_and(|current| current.session == session);
+        self.is_linked && self.is_welcome && !self.is_dead && is_current_session
     }
 
     /// Returns the node and the process of an external worker.

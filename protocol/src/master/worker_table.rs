@@ -4,11 +4,10 @@
 //! sessions in `deadlines`. The table notes each worker that is borrowed mutably, and indexes it again at the next
 //! `refresh`. So the code that changes a worker need not know which fields the indexes depend on.
 //!
-//! A worker's *offer* lists its task types, labels, slots and resources, and its *ledger* lists its attempts. Its
-//! *location* is its own node, or for an external worker the node that represents it. The *extra slot* is one slot
-//! beyond a node's own, in which it runs the command of a hook. An *earmark* sets resources of a worker aside for a
-//! waiting task, and *collects* them as they become free. *Spare* resources are those that other tasks may use. Some
-//! indexes are built only when the first task needs them.
+//! An *earmark* is a reservation of a worker's resources for a waiting task. It *collects* them as they become free.
+//! *Spare* resources are the free resources that other tasks may use.
+//!
+//! Some indexes are built only when the first task needs them.
 //!
 //! `index_changed` does the indexing. For each changed worker, `index_keys` updates the deadlines, routes and renewals,
 //! `index_offer` updates `offers`, and `index_extra_slot` updates `extra_slots`.
@@ -53,10 +52,11 @@ pub(super) struct WorkerTable {
     routes: BTreeSet<(NodeId, NodeId)>,
     /// The workers that have asked to renew their sessions.
     renewals: BTreeSet<(Renewal, NodeId)>,
-    /// The nodes whose extra slot is free, with their spare resources and no load rank. `None` until there is a hook.
+    /// The nodes whose *extra slot* is free, with their spare resources. A node has this one slot beyond its regular
+    /// slots, to run the command of a hook. `None` until there is a hook.
     extra_slots: Option<OfferIndex>,
-    /// The number of grants in flight, over all workers.
-    reserved: usize,
+    /// The number of grants that are proposed and not applied yet, over all workers.
+    grants_in_flight: usize,
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
     earmarks: Earmarks,
@@ -74,7 +74,7 @@ struct IndexKeys {
     deadline: Option<ClusterTime>,
     via: Option<NodeId>,
     renewal: Option<Renewal>,
-    reserved: usize,
+    grants_in_flight: usize,
 }
 
 /// The stage of a renewal that is requested and not proposed yet.
@@ -126,16 +126,15 @@ impl WorkerTable {
         self.pauses = pauses.clone();
     }
 
-    /// Returns true if an operator has drained a worker, or a node that it cannot leave.
+    /// Returns true if a worker gets no new attempts, because an operator has drained it or a node that it cannot
+    /// leave. A worker's `location` is its own node, or for an external worker the node that represents it.
     pub(super) fn is_drained(&self, node: NodeId, worker: &WorkerState) -> bool {
-        let cannot_leave_node = || {
-            worker
-                .program
-                .as_ref()
-                .zip(self.version)
-                .is_none_or(|(program, version)| program.is_drained_with_node(version))
+        // Only an external worker has a `program`, and only some of these can move to another node.
+        let can_leave_node = || match (&worker.program, self.version) {
+            (Some(program), Some(version)) => !program.is_drained_with_node(version),
+            _ => false,
         };
-        self.pauses.is_drained(node) || (self.pauses.is_drained(worker.location(node)) && cannot_leave_node())
+        self.pauses.is_drained(node) || (self.pauses.is_drained(worker.location(node)) && !can_leave_node())
     }
 
     /// Indexes the spare resources from here on. The first call visits all workers.
@@ -145,7 +144,8 @@ impl WorkerTable {
         }
     }
 
-    /// Indexes earmarked resources as spare from here on, because tasks may use them for a limited time.
+    /// Counts earmarked resources as spare from here on. The master calls this once a task has a time limit, because
+    /// such a task may borrow them while the earmark still waits for the rest of its resources.
     pub(super) fn index_earmarked(&mut self) {
         if !std::mem::replace(&mut self.earmarks.are_spare, true) {
             self.changed.extend(self.workers.keys());
@@ -176,13 +176,14 @@ impl WorkerTable {
         &self.earmarks
     }
 
-    /// Adds an earmark for a waiting task at this worker.
+    /// Adds an earmark for a waiting task at this worker. `kept` are the resources that it sets aside from the start.
     pub(super) fn earmark(&mut self, node: NodeId, task: WaitingTask, kept: Resources) {
         self.changed.insert(node);
         self.earmarks.insert(node, task, kept, self.now);
     }
 
-    /// Records whether the task of an earmark waits for the permits that it has claimed.
+    /// Records whether a task is next in line for the permits of a limit, but does not have them yet. Its earmarks then
+    /// stay although it cannot start, so that the resources are still free when it gets the permits.
     pub(super) fn set_lacks_permits(&mut self, task: TaskId, lacks_permits: bool) {
         self.changed.extend(self.earmarks.workers_of(task));
         self.earmarks.set_lacks_permits(task, lacks_permits);
@@ -228,14 +229,15 @@ impl WorkerTable {
         self.deadlines.range(..(self.now, NodeId(0))).map(|&(_, node)| node)
     }
 
-    /// Returns the workers whose sessions an `Expire` would end at the time of the last refresh, that instant included.
-    pub(super) fn due(&self) -> impl Iterator<Item = &WorkerState> {
+    /// Returns the workers whose sessions an `Expire` command would end, so that the master can renew some of them
+    /// first. Unlike [`Self::expired`], it includes deadlines at exactly the time of the last refresh.
+    pub(super) fn expiring(&self) -> impl Iterator<Item = &WorkerState> {
         self.deadlines.range(..=(self.now, NodeId(u64::MAX))).filter_map(|(_, node)| self.workers.get(node))
     }
 
-    /// Returns the number of tasks for which a grant was in flight at the last refresh.
-    pub(super) fn reserved(&self) -> usize {
-        self.reserved
+    /// Returns the number of tasks for which a grant was in flight at the last refresh. The master limits it.
+    pub(super) fn grants_in_flight(&self) -> usize {
+        self.grants_in_flight
     }
 
     /// Returns the number of nodes that had a link or a session at the last refresh.
@@ -285,13 +287,14 @@ impl WorkerTable {
         rekey(&mut self.deadlines, node, old.deadline, new.deadline);
         rekey(&mut self.routes, node, old.via, new.via);
         rekey(&mut self.renewals, node, old.renewal, new.renewal);
-        self.reserved = self.reserved - old.reserved + new.reserved;
+        self.grants_in_flight = self.grants_in_flight - old.grants_in_flight + new.grants_in_flight;
     }
 
     /// Updates a worker's earmarks, its entry in `offers`, and its membership in `collected`. A worker is listed only
     /// if it is *present* (reachable, with a live session), has capacity and is not drained.
     fn index_offer(&mut self, node: NodeId) {
         let mut has_collected = false;
+        // The `ledger` lists the worker's attempts. If some have ended, the earmarks collect their resources.
         if self.earmarks.has(node)
             && let Some(WorkerState { session: Some(session), ledger, .. }) = self.workers.get(&node)
         {
@@ -351,7 +354,7 @@ impl IndexKeys {
             deadline,
             via: worker.route.map(|route| route.via),
             renewal,
-            reserved: worker.ledger.count(LedgerStage::Reserved),
+            grants_in_flight: worker.ledger.count(LedgerStage::Reserved),
         }
     }
 }

@@ -197,7 +197,7 @@ impl Tasks {
             self.follow_member(id);
             self.close(id, end, is_replayable);
             if self.workflows.is_closing(id) {
-                self.go_on_closing(id, step);
+                self.continue_closing(id, step);
             } else {
                 self.undo_next(id, ClusterTime::NEVER, std::time::Duration::ZERO, step);
             }

@@ -287,7 +287,7 @@ impl Tasks {
             return;
         }
         // If the original task is closing, submit the next undo task of its steps, or end the closing.
-        self.go_on_closing(id, step);
+        self.continue_closing(id, step);
         // The original task may have ended, and its record may have expired.
         if self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER }) {
             step.changes.extend(self.resume_at(id, not_before.max(step.time)));

@@ -15,8 +15,8 @@
 //!
 //! A task's record is stored in a packed form. `records.open` unpacks it for a change, and `transit` completes the
 //! change by setting the task's new state. The record has a history, to which `note` adds a line. It also keeps the
-//! *fate* of recent attempts: an attempt is live (`Held`), its outcome was recorded (`Judged`), or it was revoked
-//! (`TakenBack`, and `Refused` once a late outcome has arrived).
+//! *fate* of recent attempts: a worker still has the grant (`Held`), the outcome was recorded (`Judged`), or the
+//! attempt was revoked (`TakenBack`, and `Refused` once a late outcome has arrived).
 //!
 //! # Invariants
 //!
@@ -83,10 +83,9 @@ impl Tasks {
             TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
             _ => return Err(stale_attempt_refusal(&record)),
         }
-        // The task must not start if a hold, such as a missing permit, keeps it back, or if its deadline has passed.
-        if self.hold(attempt.task).is_some()
-            || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline))
-        {
+        // The task may still wait for something else, such as a permit or another task.
+        let must_wait = self.hold(attempt.task).is_some();
+        if must_wait || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(stale_attempt_refusal(&record));
         }
         if let Some(asked) = record.options.resources() {
@@ -116,6 +115,7 @@ impl Tasks {
         record.attempts = number;
         record.remember(number, fence);
         record.note(since, number, HistoryEvent::Assigned(node));
+        // A paused workflow stops being paused when it gets a new attempt.
         self.workflows.on_grant(attempt.task);
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
         // A workflow that has restarted itself gets the input of its latest restart instead of its original input.
@@ -164,6 +164,7 @@ impl Tasks {
             let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
             self.take_back(id, grant, cause(grant.fence), ProcessStatus::Over, step);
         }
+        // The session's end also proves that its attempts which were revoked earlier have stopped.
         self.end_stops(session, step);
     }
 
@@ -223,8 +224,8 @@ impl Tasks {
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
         let is_in_doubt = self.is_in_doubt(id);
         self.end(id, grant, state, Ender::Cluster(ProcessStatus::MayRun), step);
-        // A task is *in doubt* if it may have run before a restore or a recovery. A retry of its job would run it
-        // again, so that retry must be held for an operator.
+        // A retry of the job would repeat a task that may already have run. The mark `Replay` covers such retries, too:
+        // it makes the new task wait for an operator's decision.
         if is_in_doubt && self.jobs.has(id) {
             self.mark_in_doubt(id, InDoubtMark::Replay);
         }
@@ -258,9 +259,10 @@ impl Tasks {
         self.records.sizes().charged > metadata.quota.with_results() || metadata.is_overdrawn
     }
 
-    /// Returns true if the task may have run in the original cluster, before a restore or a recovery.
+    /// Returns true if the task is *in doubt*: it may have run in the original cluster, before a restore or a recovery.
     fn is_in_doubt(&self, id: TaskId) -> bool {
-        self.in_doubt.is_held(id) || self.in_doubt.has(InDoubtMark::Attempt, id)
+        let awaits_operator = self.in_doubt.is_held(id);
+        awaits_operator || self.in_doubt.has(InDoubtMark::Attempt, id)
     }
 
     /// Applies the outcome of a live attempt: the task ends, waits for a retry, is suspended, or goes to another
@@ -368,11 +370,14 @@ impl Tasks {
             (ReleaseCause::Evidence | ReleaseCause::SessionEnded, Delivery::AtLeastOnce) => {
                 record.deaths += 1;
                 let deaths = record.deaths;
-                if (AttemptLoss::Machine { deaths }).is_free() {
+                // Workers die for many reasons, so the first few deaths use none of the task's retries.
+                let costs_no_retry = AttemptLoss::Machine { deaths }.is_free();
+                if costs_no_retry {
                     return self.wait(id, grant, at, process, step);
                 }
                 let message = format!("its worker died in {deaths} attempts");
                 let state = TaskState::Failed { message, output: Bytes::new(), at };
+                // A task that seems to kill its workers fails even if it has retries left.
                 if is_poisonous(deaths, self.version) {
                     return self.end(id, Some(grant), state, ender, step);
                 }
@@ -398,6 +403,7 @@ impl Tasks {
             return self.end(id, Some(grant), final_state, ender, step);
         }
         let backoff = policy.pause(record.attempt(&grant), record.failures);
+        // The failed attempt may have asked for a specific delay.
         let wait = self.reports.notes_of(id).retry_after.unwrap_or(backoff);
         self.wait(id, grant, step.time + wait, ender.process(), step);
     }
@@ -418,15 +424,16 @@ impl Tasks {
         let failure_history = self.live_record(id).ok().and_then(|record| record.failure_history(&self.runners));
         let attempt = Attempt { task: id, number: grant.number };
         step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, failure_history });
-        // `returned` is the queue of tasks that wait for a further attempt. If this task has not entered it, the master
-        // must not place the task yet.
+        // `returned` is the queue of tasks that wait for a further attempt. If this task has not entered it, `HeldBack`
+        // tells the master not to place the task yet.
         if !self.queues.returned().contains(&id) {
             step.changes.push(ClusterChange::HeldBack(id));
         }
     }
 
     /// Gives a task its final state, and starts everything that follows from that: its hook, its undo tasks and the
-    /// cancellation of its children. `grant` is its live attempt, if it has one.
+    /// cancellation of its children. `grant` is its live attempt, if it has one. `ClusterTime::NEVER` is passed
+    /// wherever a function asks for the start time of the next attempt, because there will be none.
     pub(super) fn end(
         &mut self,
         id: TaskId,
@@ -440,8 +447,10 @@ impl Tasks {
         // In version 3, workers do not confirm that an attempt has stopped, so the task waits for a fixed time instead.
         let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
         if let Some(grant) = grant {
+            // If the handler may still run, the attempt enters `self.stopping` until it is known to have stopped.
             self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);
         }
+        // Cancel the task's children, and mark it as closing if it must wait for them or for its undo tasks.
         self.begin_closing(id, has_result);
         self.transit(id, state);
         // If the task's steps are about to be undone, they need new idempotency keys for the case that they run again.
@@ -453,26 +462,29 @@ impl Tasks {
             self.pass_on_signals(id, step);
         }
         if is_dead {
-            // If this task is a replay, link it to a resubmission that was made while it ran. Then submit its hook.
+            // If this task is a replay, and a client has submitted the same work again while it ran, that newer task
+            // counts as the replay of this one.
             self.yield_to_resubmission(id);
+            // Submit the task's failure hook, if it has one.
             self.report_death(id, step);
         }
-        // Undo tasks must not start while the attempt may still run.
+        // Undo tasks must not start while the attempt may still run. They are submitted when it has stopped.
         if self.stopping.has(id) {
             return;
         }
+        // *Undo records* are the definitions of the undo tasks that the attempt has registered.
         if has_result && !is_on(Bug::UndoesResults) {
-            // The task has succeeded, so the undo records of its attempt are dropped. Without a result, the last of
-            // them becomes an undo task: below, or in `go_on_closing` if the task is closing.
+            // Nothing needs to be undone after a success, so drop the undo records and their in-doubt mark.
             self.undo.forget(id);
             self.in_doubt.settle_undo(id);
         } else if grant.is_some() && !self.workflows.is_closing(id) {
+            // The attempt has ended without a result, so submit its last undo record as a task.
             let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
             self.undo_next(id, ClusterTime::NEVER, pause, step);
         }
-        // Continue with this task's own undo tasks. If it is itself an undo task, `follow_undo` continues with the task
-        // whose work it has undone.
-        self.go_on_closing(id, step);
+        // A closing task submits its undo tasks here instead, because they must wait until its children have stopped.
+        self.continue_closing(id, step);
+        // If this task is itself an undo task, the task whose work it undoes gets its next undo task or attempt.
         self.follow_undo(id, step);
     }
 }

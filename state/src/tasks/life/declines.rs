@@ -49,10 +49,10 @@ impl State {
         let Outcome::Declined { message, output, could_run, cause } = outcome else { return Cow::Borrowed(outcome) };
         let Some(record) = self.tasks.records.read(task) else { return Cow::Borrowed(outcome) };
         let (declines, requirements) = (record.options.declines(), record.requirements());
-        let present = record.grant().map(|grant| grant.session);
+        let declining = record.grant().map(|grant| grant.session);
         // A worker is still worth a try unless it is the one that declines now, or has declined because it cannot run
         // the task.
-        let is_untried = |id| Some(id) != present && declines.iter().all(|it| it.could_run || it.session != id);
+        let is_untried = |id| Some(id) != declining && declines.iter().all(|it| it.could_run || it.session != id);
         let has_untried_worker = || {
             self.nodes.sessions().iter().any(|(id, session)| {
                 let worker = &session.holder;

@@ -29,9 +29,11 @@ impl Tasks {
         }
     }
 
+    /// Returns the task that was submitted after this replay, with the kind and the idempotency key of its original.
     fn resubmission_of(&self, replay: TaskId) -> Option<TaskId> {
         let record = self.records[&replay].record();
         let newest = self.newest_with_key(record.options.origin()?.once_key.as_deref()?)?;
+        // The newest task with the key may itself be a replay, so follow its links back to the submitted task.
         let first = self.lineages.back_from(newest).last()?;
         (first > replay && self.is_of_kind(first, &record.spec().kind)).then_some(first)
     }

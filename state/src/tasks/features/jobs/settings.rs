@@ -1,7 +1,9 @@
 //! Changes of a job's settings.
 //!
-//! Pausing a job sets its concurrency limit to zero, so it changes no task (J15 in `docs/internals/rules.md`). A
-//! priority, however, is stored in each member (a task of the job) and determines its position in many queues. Changing
+//! Pausing a job only sets the flag `is_paused`, and changes neither `max_running` nor any task. While the flag is set,
+//! no member (a task of the job) is granted (J15 in `docs/internals/rules.md`).
+//!
+//! A priority, however, is stored in each member and determines the member's position in many queues. Changing
 //! all members of a large job in one step would block the replica for too long. So a new priority reaches a limited
 //! number of members immediately, and further members with each `Expire` command that the master proposes (J16).
 

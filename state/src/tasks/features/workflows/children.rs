@@ -107,7 +107,7 @@ impl Tasks {
         // If no open step has this job, the parent may be closing, and waiting for these children before its undo
         // tasks.
         let Some(name) = self.workflows.open_jobs.get(&(parent, job)).cloned() else {
-            return self.go_on_closing(parent, step);
+            return self.continue_closing(parent, step);
         };
         let done = self.jobs.counts(job).map_or(0, |counts| counts.done);
         self.workflows.edit(parent, &name, |stored| {
@@ -115,7 +115,7 @@ impl Tasks {
             stored.record.end(StepOutcome::Joined { failed: total.saturating_sub(done) }, step.time);
         });
         self.on_wait_ended(parent, &name, step);
-        self.go_on_closing(parent, step);
+        self.continue_closing(parent, step);
     }
 
     /// Returns true if this task or one of its ancestors has a step with an undo task. That undo task could begin only

@@ -7,7 +7,7 @@
 //! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
 //! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key (W11).
 //!
-//! `begin_closing` runs when the task ends. `go_on_closing` submits one undo task at a time, and calls `end_closing`
+//! `begin_closing` runs when the task ends. `continue_closing` submits one undo task at a time, and calls `end_closing`
 //! when none is left. After the task's record is removed, `discard_steps` removes the rows in portions.
 //!
 //! The children of a step form a job, which the task *owns*. A task's *standing* says whether it sleeps, is paused or
@@ -66,7 +66,7 @@ impl Tasks {
 
     /// Submits the next undo task of a closing task, or ends the closing if none is left. Does nothing while an
     /// attempt, a child or an undo task of the task is still running.
-    pub(in crate::tasks) fn go_on_closing(&mut self, id: TaskId, step: &mut Step<'_>) {
+    pub(in crate::tasks) fn continue_closing(&mut self, id: TaskId, step: &mut Step<'_>) {
         if !self.workflows.is_closing(id) || self.stopping.has(id) || self.undo.task_of(id).is_some() {
             return;
         }
