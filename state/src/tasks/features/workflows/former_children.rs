@@ -55,7 +55,10 @@ impl Tasks {
     /// Refuses new children that leave out a former child with finished work: its number has another task type or
     /// input, or exceeds the new total.
     pub(super) fn check_continuation(&self, job: JobId, part: &NewChildren) -> Result<(), Refused> {
-        let may_drop = |number: u64| self.jobs.task_of((job, number)).is_none_or(|it| !self.has_finished_work(it));
+        let may_drop = |number: u64| {
+            let mut budget = SEARCH_BUDGET;
+            self.jobs.task_of((job, number)).is_none_or(|child| !self.has_finished_work(child, &mut budget))
+        };
         for (number, task) in (part.first..=u64::MAX).zip(&part.tasks) {
             let is_continued = self.former_child(job, number, &task.definition.spec).is_some();
             require(is_continued || may_drop(number), RefusalCode::FORMER_CHILD, number)?;
@@ -67,16 +70,21 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns true if a child has a result, a step whose work was not undone, or children with progress, or if it has
-    /// restarted, which makes its earlier work final.
-    fn has_finished_work(&self, child: TaskId) -> bool {
-        let has_work = |step: &StepRecord| {
+    /// Returns true if a child or one of its descendants has a result or a step whose work was not undone, or if it has
+    /// restarted, which makes its earlier work final. Each visited task and step uses one unit of `budget`. If that
+    /// runs out, the child is assumed to have finished work.
+    fn has_finished_work(&self, child: TaskId, budget: &mut usize) -> bool {
+        let Some(left) = budget.checked_sub(1 + self.count_steps(child) as usize) else { return true };
+        *budget = left;
+        if self.stage(child) == Some(TaskStage::Done) || self.has_restarted(child) {
+            return true;
+        }
+        self.workflows.steps_after(child, "").map(|stored| &stored.record).any(|step| {
             self.workflows.has_lasting_work(child, step)
-                || self.children_to_continue(child, step).is_some_and(|(job, _)| self.has_progress(job))
-        };
-        self.stage(child) == Some(TaskStage::Done)
-            || self.has_restarted(child)
-            || self.workflows.steps_after(child, "").any(|stored| has_work(&stored.record))
+                || self.children_to_continue(child, step).is_some_and(|(job, _)| {
+                    self.jobs.tasks_of(job).any(|grandchild| self.has_finished_work(grandchild, budget))
+                })
+        })
     }
 
     /// Returns the size of the results and the steps that the new children in `part` take over, in bytes. A step
@@ -215,6 +223,9 @@ pub(super) const PREVIEW_BUDGET: usize = 20_000;
 /// The greatest number of children of one step that are searched for progress. A step with more children is assumed to
 /// have made progress.
 const VISITED_MAX: usize = 64;
+
+/// The number of tasks and steps that the search for the finished work of one former child visits.
+const SEARCH_BUDGET: usize = 2_000;
 
 /// The greatest number of former children beyond the new total that are searched for finished work. Any further one is
 /// assumed to have some.

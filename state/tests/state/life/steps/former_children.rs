@@ -216,3 +216,33 @@ fn a_replay_may_replace_or_leave_out_a_child_without_finished_work() {
     let children = world.pack(live, (2, 1), &["tea", "pot"]);
     assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending]);
 }
+
+#[test]
+fn a_child_may_be_replaced_unless_one_of_its_descendants_has_finished_work() {
+    for has_finished in [false, true] {
+        let mut world = limited();
+        let live @ (dead, fence) = world.start();
+        let child = world.pack(live, (1, 1), &["pott"])[0];
+        let child = world.grant_next(child);
+        let grandchild = world.pack(child, (1, 1), &["lid"])[0];
+        let grandchild = world.grant_next(grandchild);
+        if has_finished {
+            world.store(grandchild, "measure");
+        }
+        let failure = StepAction::Fail { fence: grandchild.1, message: "no".into(), took: Duration::ZERO };
+        world.step(grandchild.0, "wrap", failure);
+        for (task, fence) in [grandchild, child, (dead, fence)] {
+            world.finish(task, fence, failed("no", false));
+        }
+        let replay = world.replay(dead);
+        let live @ (_, fence) = world.grant_next(replay);
+        if has_finished {
+            let tasks = vec![JobTask::new(TaskSpec::new("a", "pot").into(), "")];
+            let action = children(fence, NewChildren::new(1, 1, tasks));
+            assert_eq!(code_of(world.try_step(replay, "pack", action)), RefusalCode::FORMER_CHILD);
+        } else {
+            let children = world.pack(live, (1, 1), &["pot"]);
+            assert_eq!(world.stages(&children), [TaskStage::Pending]);
+        }
+    }
+}
