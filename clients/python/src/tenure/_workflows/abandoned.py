@@ -75,8 +75,8 @@ class AbandonedWaits:
             while self._cancelled:
                 # An attempt that is ending or stopping cancels all its waits, even those whose signals an earlier
                 # attempt has received. Such waits must not be withdrawn, so these two calls raise.
-                self._operations.refuse_after_ending()
-                self._operations.refuse_after_stop()
+                self._operations.raise_if_ending()
+                self._operations.raise_if_stopped()
                 if not self._was_received(self._cancelled[0]):
                     self._withdraw(self._cancelled[0], is_cancelled=True)
                 del self._cancelled[0]

@@ -58,7 +58,7 @@ class CodeRun:
         self.has_timed_out = False
 
     @property
-    def is_abandoned(self) -> bool:
+    def is_still_running(self) -> bool:
         """True if a thread is still in the code after the time limit."""
         return self._thread is not None and not self._thread.done()
 

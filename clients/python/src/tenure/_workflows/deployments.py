@@ -40,8 +40,8 @@ class Deployments:
         self._records = records
         self._reached = reached
         self._lock = threading.Lock()
-        #: True if a marker must be stored before any new work.
-        self.needs_marker = False
+        #: True if added steps are about to run, so that a marker must be stored before any new work.
+        self.must_record_code_change = False
 
     def skipped_by(self, name: str) -> Record | None:
         """Return a stored step that this finished step would overtake if it returned its outcome immediately.
@@ -80,27 +80,28 @@ class Deployments:
         unreached = self._records.unreached(self._reached, before=end_number)
         self._records.stop_expecting({it["name"] for it in unreached if self._generation(it) >= generation})
 
-    def is_ahead(self, operations: Collection[Operation]) -> bool:
+    def precedes_stored_steps(self, operations: Collection[Operation]) -> bool:
         """Return true if the new work of these open operations comes before stored steps, and has no marker yet."""
         if self._records.has_checkpoint:
             return False
-        stored_names = (it.step for it in operations if it.step and self._records.get(it.step))
+        # `ordered_by` is the name of the step whose outcome an operation returns, or None if it returns a handle.
+        stored_names = (it.ordered_by for it in operations if it.ordered_by and self._records.get(it.ordered_by))
         last = self._records.last_before(marker=None)  # The step that earlier attempts have begun last.
         # The stored steps that still lie ahead: those that an open step would overtake, and the last one to begin.
         last_if_unreached = last if last and last["name"] not in self._reached else None
         unreached = [*map(self.skipped_by, stored_names), last_if_unreached]
         # If such a step is of the newest generation, no marker separates it from the new work yet.
-        is_ahead = any(it and self._generation(it) == len(self._records.markers) for it in unreached)
+        lacks_marker = any(it and self._generation(it) == len(self._records.markers) for it in unreached)
         # A cluster before version 10 does not number the ends of steps, so there is no order to keep.
-        return is_ahead and self._records.has_end_numbers
+        return lacks_marker and self._records.has_end_numbers
 
-    def store_marker(self) -> None:
-        """Store the marker that is needed. This blocks."""
+    def record_code_change(self) -> None:
+        """Store a marker, by which later attempts recognise the following steps as added. This blocks."""
         with self._lock:
-            if self.needs_marker:
+            if self.must_record_code_change:
                 name = f"{MARKER}{len(self._records.markers) + 1})"
                 self._records.note(self._store.save(name, {"output": "true", "is_patch": True}))
-                self.needs_marker = False
+                self.must_record_code_change = False
 
     def _generation(self, record: Record | None) -> float:
         """Return the number of markers that were stored before a step. It is infinite for a step without a record."""

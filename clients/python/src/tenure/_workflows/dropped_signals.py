@@ -110,7 +110,7 @@ class DroppedSignals:
         # branch is about to continue, and may still reach the wait. So nothing is evident yet.
         if not self._loops or name in self._records.reopened or any(it in self._records.orders for it in open_steps):
             return
-        if (wait := self._cut_off_wait()) and self._has_left_loop(wait):
+        if (wait := self._wait_of_shortened_loop()) and self._has_left_loop(wait):
             raise _pause(f"the code begins the step `{name}` without reaching the wait", wait)
 
     def check_end(self) -> None:
@@ -121,7 +121,7 @@ class DroppedSignals:
 
     def dropped_wait(self) -> Record | None:
         """Return a wait whose signal would be lost if the round ended here."""
-        if (wait := self._cut_off_wait()) or self._records.has_checkpoint:
+        if (wait := self._wait_of_shortened_loop()) or self._records.has_checkpoint:
             return wait
         if (wait := self._last_unexplained(self._left_out())) is None or self._continues_after(wait, self._reached):
             return None
@@ -145,10 +145,10 @@ class DroppedSignals:
         wait = next(iter(waits), None)
         return None if wait is None or self._records.may_be_skipped_by_replay(wait) else wait
 
-    def _cut_off_wait(self) -> Record | None:
+    def _wait_of_shortened_loop(self) -> Record | None:
         """Return the last wait that the function has left out after earlier waits of the same loop."""
 
-        def is_cut_off(wait: Record) -> bool:
+        def is_in_shortened_loop(wait: Record) -> bool:
             passed, end = [it.record for it in self._loops.get(_loop_of(wait["name"]), ())], wait["end_order"]
             if not self._records.has_checkpoint:
                 return any(it["end_order"] < end for it in passed)
@@ -156,12 +156,12 @@ class DroppedSignals:
             # only earlier waits, and two of them with signals, it evidently runs the loop again.
             return all(it["end_order"] < end for it in passed) and sum(it["state"] == "done" for it in passed) > 1
 
-        return self._last_unexplained(filter(is_cut_off, self._left_out()))
+        return self._last_unexplained(filter(is_in_shortened_loop, self._left_out()))
 
     def _has_left_loop(self, wait: Record) -> bool:
         """Return true if the function is evidently past the loop of this wait.
 
-        It has then gone on to a stored step after the wait, or has passed a whole iteration without an added step.
+        It has then reached a stored step after the wait, or has passed a whole iteration without an added step.
         """
         loop = self._loops[_loop_of(wait["name"])]
         if loop[-1].thread != threading.get_ident():

@@ -20,8 +20,7 @@ suspension, becomes the *ending* of the attempt. These rules apply:
 The cluster *numbers* the outcomes of steps in the order in which they end. To repeat that order, an ``async`` operation
 waits at a *gate* before it begins new work, and for its *turn* before it returns (see ``sequencer.py``).
 
-A *branch* is an asyncio task of the function. It is *left behind* if the function ends before it. The methods whose
-names begin with ``refuse`` raise an exception if the operation must not continue, and otherwise do nothing.
+A *branch* is an asyncio task of the function. It is *left behind* if the function ends before it.
 
 A *race* is a wait for the first of several branches, as in ``asyncio.wait`` with ``FIRST_COMPLETED``. The operations
 that the function then cancels or leaves behind are its *losers*. A *pause* is a suspension that stops the task because
@@ -90,18 +89,19 @@ class Operations:
         self.loser: str | None = None
         #: The name of a step on which the function has given up after a timeout of asyncio, until the next outcome.
         self.timed_out: str | None = None
-        #: True if the function has cancelled an operation, or has got the error of one.
-        self.has_cut_short = False
+        #: True if the function has cancelled an operation, or has got the error of one. A branch may then have ended
+        #: before it could await a step's coroutine, so such a coroutine is not reported as a missing ``await``.
+        self.allows_unawaited_coroutines = False
         #: The requests in flight that begin waits. Each event is set when its response arrives.
-        self.beginning: set[threading.Event] = set()
+        self.waits_in_flight: set[threading.Event] = set()
         #: The name of a step whose code was cancelled, and would run again in the next attempt.
-        self.cut_off: str | None = None
+        self.interrupted_step: str | None = None
         #: The ending that the cancellation of an operation has caused.
         self.cancellation: BaseException | None = None
         #: Two flags: the ``async`` function has ended, and it has ended with an error.
         self.is_closed = self.has_failed = False
-        #: The time in seconds that the function gets after its ending.
-        self.grace = GRACE
+        #: The time that the function gets to return after its ending. The worker then stops it.
+        self.seconds_to_return = GRACE
         self._sequencers: dict[asyncio.AbstractEventLoop, Sequencer] = {}
         self._lock = threading.RLock()
 
@@ -146,7 +146,7 @@ class Operations:
             if not self.active:
                 self.idle.notify()
                 # If the attempt has an ending, the function gets only this much more time to return.
-                self.state.ending.stop_within(self.grace)
+                self.state.ending.stop_within(self.seconds_to_return)
 
     def wake(self, *operations: Operation) -> None:
         """Make each of these operations active if it is parked."""
@@ -178,7 +178,7 @@ class Operations:
         first, *others = dict.fromkeys([*names, *self.awaited()])
         return Suspended(first, also=others)
 
-    def refuse_after_ending(self) -> None:
+    def raise_if_ending(self) -> None:
         """Raise if the attempt has an ending: a copy of a suspension, or else ``StepAborted``."""
         ending = self.state.ending.error
         if isinstance(ending, Suspended):
@@ -186,16 +186,16 @@ class Operations:
         if ending is not None:
             raise StepAborted(message_of(ending)) from ending
 
-    def refuse_after_stop(self) -> None:
+    def raise_if_stopped(self) -> None:
         if self.attempt.stopped.is_set() or self.state.has_ended:
             raise Stopped
 
-    def refuse_after_race(self) -> None:
+    def raise_if_race_is_unrepeatable(self) -> None:
         """Raise if the function has continued after a race that the next attempt may decide differently."""
         if self.loser is not None:
             raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACE_ADVICE}")
 
-    def refuse_after_timeout(self, name: str) -> None:
+    def pause_if_after_timeout(self, name: str) -> None:
         """Pause the task before a new step that follows an expired timeout, which a later attempt would not see."""
         if self.timed_out is not None and self.records.get(name) is None:
             why = f"the step `{name}` follows a timeout of asyncio that has expired during the step `{self.timed_out}`"
@@ -217,25 +217,32 @@ class Operations:
 
     def hold_if_cut_off(self, ending: BaseException | None) -> None:
         """Make a pause wait for an operator if the cancelled code of a step would otherwise run again each minute."""
-        if self.cut_off and isinstance(ending, Suspended) and ending.pause and not ending.needs_resume:
+        if self.interrupted_step and isinstance(ending, Suspended) and ending.pause and not ending.needs_resume:
             ending.needs_resume = True
-            ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
+            ending.pause += (
+                f"; the code of the step `{self.interrupted_step}` was cancelled, and a resume runs it again"
+            )
 
-    def decide_race(self, left: Iterable[Operation] = ()) -> None:
-        """Note the race that the function has just decided, if there is one. The ``left`` operations lose it, too."""
+    def note_race_losers(self, left: Iterable[Operation] = ()) -> None:
+        """Note the operations that have lost to the last outcome, including the ``left`` ones.
+
+        They are stored before the next new work, so that later attempts keep the winner. If an earlier attempt saw
+        another winner, a pause becomes the ending.
+        """
         try:
             sequencer = self.sequencer()
         except RuntimeError:
             return  # Blocking code has no event loop, and so no races.
         for operation in left:
             sequencer.note_loser(operation)
-        sequencer.decide_race()
+        sequencer.note_race_losers()
 
     async def close(self, error: BaseException | None) -> None:
         """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
         self.is_closed, self.has_failed = True, error is not None
-        if error is None or isinstance(error, Fatal) or (isinstance(error, Exception) and self.attempt.is_final(error)):
-            self.decide_race([*self.active, *self.parked])
+        is_final_error = isinstance(error, Fatal) or (isinstance(error, Exception) and self.attempt.is_final(error))
+        if error is None or is_final_error:
+            self.note_race_losers([*self.active, *self.parked])
         try:
             if self.parked:
                 await pass_turns()  # The function may have cancelled them just now.
@@ -243,7 +250,7 @@ class Operations:
             self.wake(*self.parked)
         await self.until_idle()
         if error is None:
-            self.refuse_after_race()
+            self.raise_if_race_is_unrepeatable()
 
     async def until_idle(self) -> None:
         await self.idle.until(lambda: not self.active or self.attempt.stopped.is_set())
@@ -276,8 +283,8 @@ class Operation:
         self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
         self._sequencer = operations.sequencer() if is_async else None
         self.name = name
-        #: The step whose end decides its turn. An operation that returns a handle has none.
-        self.step = None if returns_handle else name
+        #: The step whose end decides its turn. With ``None``, as for a handle, it returns ahead of all outcomes.
+        self.ordered_by = None if returns_handle else name
         #: The kind of its step, once it has looked for the record.
         self.kind: str | None = None
         #: The names for which it waits, if it is a wait for signals.
@@ -291,12 +298,12 @@ class Operation:
         self.woken = Notifier()
         #: The error that the code of its step has raised.
         self.raised: Exception | None = None
-        #: True if it returns a timeout or failed children.
-        self.has_setback = False
+        #: True if it returns a timeout or failed children. A replay repeats its step if the function then fails.
+        self.has_timeout_or_failed_child = False
         #: Three flags: it waits at a gate, it waits for its turn, and a change of its step is in flight.
         self.is_at_gate = self.awaits_turn = self.is_sending = False
-        #: True if the code of its step was cancelled.
-        self.is_cut_off = False
+        #: True if it was cancelled while the code of its step was running, so that the code may run again.
+        self.was_code_interrupted = False
         #: True if the function has cancelled it as a reaction to an outcome.
         self.is_cancelled_in_order = False
         #: Two flags: it was cancelled during a change and still awaits the response, and ``look_for_cancellation`` has
@@ -316,16 +323,16 @@ class Operation:
         self._was_cancelled |= is_cancelled_at_rest(self.task)
 
     @property
-    def is_dropped(self) -> bool:
+    def is_cancel_requested(self) -> bool:
         """True if the function has cancelled it, even if it has not noticed that yet."""
         return self.is_cancelling or is_cancelled_at_rest(self.task)
 
     async def __aenter__(self) -> Operation:
         try:
             self._enter()
-            if self.is_async and self.step is None:
+            if self.is_async and self.ordered_by is None:
                 await asyncio.sleep(0)  # It passes no gate, and a loser may have been cancelled just now.
-            self._operations.refuse_after_race()
+            self._operations.raise_if_race_is_unrepeatable()
         except BaseException as error:
             await self._leave(error)
             raise
@@ -337,7 +344,7 @@ class Operation:
             await self._leave(error)
             return
         if error is not None:
-            self._operations.has_cut_short = True
+            self._operations.allows_unawaited_coroutines = True
             self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
         try:
             await self._await_turn()
@@ -345,11 +352,11 @@ class Operation:
             await self._leave(interruption)
             raise
         self._operations.last_return = self._operations.changes
-        if self.step is not None:
-            self._operations.races.received.setdefault(self.step, self._operations.changes)
+        if self.ordered_by is not None:
+            self._operations.races.received.setdefault(self.ordered_by, self._operations.changes)
         if error is not None:
             self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
-        if error is not None or self.has_setback:
+        if error is not None or self.has_timeout_or_failed_child:
             self._operations.setbacks.note_seen(self.name if error is None else error.step)
         self._remove()
 
@@ -364,9 +371,9 @@ class Operation:
             return self._operations.records.note(function(*args))
         # A wait is stored before the code beside it, so that later attempts can tell that the two were concurrent.
         answered = threading.Event()
-        earlier_waits = self._operations.beginning.copy() if self._has_code else ()
+        earlier_waits = self._operations.waits_in_flight.copy() if self._has_code else ()
         if self.kind in ("sleep", "signal"):
-            self._operations.beginning.add(answered)
+            self._operations.waits_in_flight.add(answered)
 
         def send() -> Record:
             try:
@@ -374,7 +381,7 @@ class Operation:
                     request.wait()
                 return self._operations.records.note(function(*args))
             finally:
-                self._operations.beginning.discard(answered)
+                self._operations.waits_in_flight.discard(answered)
                 answered.set()
 
         answer, self.is_sending = in_thread(send), True
@@ -400,21 +407,21 @@ class Operation:
             await self._until_released()
         # If the function has returned, the code of the steps that it has left behind still runs.
         if self._operations.has_failed or not self._has_code:
-            self.refuse_if_late()
+            self.raise_if_must_end()
 
     async def park(self, name: str) -> None:
         """Wait until a step is ready, or raise the ending of the attempt."""
-        self.refuse_if_late()
+        self.raise_if_must_end()
         if not self.is_async:
             raise self._operations.suspension(name)
         self._operations.move(self, awaits=name)
         await self.woken.until(lambda: self not in self._operations.parked or self._state.ending.error is not None)
-        self.refuse_if_late()
+        self.raise_if_must_end()
 
-    def refuse_if_late(self) -> None:
+    def raise_if_must_end(self) -> None:
         """Raise if the attempt has an ending or must stop, or if the function has left this branch behind."""
-        self._operations.refuse_after_ending()
-        self._operations.refuse_after_stop()
+        self._operations.raise_if_ending()
+        self._operations.raise_if_stopped()
         if self._is_left_behind():
             raise _LeftBehind
 
@@ -429,19 +436,19 @@ class Operation:
             raise self._outer.mistake
         # The function tries another step although the attempt is ending, so it gets less time.
         if self._state.ending.stop_at is not None:
-            self._operations.grace = min(self._operations.grace, SHORT_GRACE)
-        self.refuse_if_late()
+            self._operations.seconds_to_return = min(self._operations.seconds_to_return, SHORT_GRACE)
+        self.raise_if_must_end()
         if self.is_new:
             self._operations.claim(self.name)
-            self._operations.refuse_after_timeout(self.name)
+            self._operations.pause_if_after_timeout(self.name)
         self._operations.move(self, is_active=True)
         if self._sequencer:
             self._sequencer.add(self)
 
     async def _await_turn(self) -> None:
         """Wait until the sequencer lets the operation return its outcome."""
-        if (order := self._operations.records.orders.get(self.step or "")) is None:
-            self.step = None
+        if (order := self._operations.records.orders.get(self.ordered_by or "")) is None:
+            self.ordered_by = None
         if self.is_async:
             self.awaits_turn = True
             await self._until_released()
@@ -455,8 +462,8 @@ class Operation:
     async def _until_released(self) -> None:
         self._operations.changed.notify()
         await self.woken.until(lambda: not (self.is_at_gate or self.awaits_turn))
-        self._operations.refuse_after_ending()
-        self._operations.refuse_after_race()
+        self._operations.raise_if_ending()
+        self._operations.raise_if_race_is_unrepeatable()
 
     async def _leave(self, error: BaseException) -> None:
         """End an operation that has no outcome."""
@@ -464,8 +471,9 @@ class Operation:
             if isinstance(error, asyncio.CancelledError):
                 self._note_if_cancelled_in_order()
             # The next attempt runs the cancelled code again, unless it is sure to repeat this cancellation.
-            if self.is_cut_off and not (self.is_cancelled_in_order and self._operations.is_ordered):
-                self._operations.cut_off = self.name
+            is_cancellation_repeatable = self.is_cancelled_in_order and self._operations.is_ordered
+            if self.was_code_interrupted and not is_cancellation_repeatable:
+                self._operations.interrupted_step = self.name
             # If the function has failed, its error is reported, whatever happens to the branches that it has left
             # behind.
             if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._operations.has_failed):
@@ -505,7 +513,7 @@ class Operation:
         """Accept this cancellation if every attempt repeats it. Otherwise the attempt fails or pauses."""
         # The operation may have lost a race if another one has returned since it began.
         may_have_lost = self._operations.last_return >= self.began
-        self._operations.has_cut_short = True
+        self._operations.allows_unawaited_coroutines = True
         if may_have_lost and not self._operations.is_ordered:
             # The order of the winner is not stored. The function may still fail, but must not continue.
             self._operations.loser = self.name

@@ -104,7 +104,8 @@ class Races:
         # Find the stored race that the reaction repeats: one with the same winner, or else with the same losers.
         race = reaction.race or self._by_winner.get(reaction.winner) or self._race_with_same_losers(reaction)
         reaction.race = race
-        if (race is None or race["name"] != reaction.winner) and (pause := self._contradiction(reaction)):
+        has_new_winner = race is None or race["name"] != reaction.winner
+        if has_new_winner and (pause := self._contradiction(reaction)):
             return pause
         if race is None:
             self.unstored[reaction.winner] = reaction
@@ -128,7 +129,7 @@ class Races:
                     self._is_refused = not self._store.win(winner, [*losers][:LOSERS_MAX], is_open=is_open)
                 del self.unstored[winner]
 
-    def store_last(self, blamed: Collection[str]) -> None:
+    def store_only_won_by(self, blamed: Collection[str]) -> None:
         """Store the races that the ``blamed`` steps have won, before the task fails permanently. This blocks.
 
         A replay repeats these steps, and must restart the timers that have lost to them. Other races are left out. An
@@ -153,7 +154,9 @@ class Races:
         """
         wins = f"`{reaction.winner}` wins a race against"
         known = reaction.race["losers"] if reaction.race else ()
-        new_losers = (it for it in reaction.losers if it not in known and not self._has_only_come_early(it, reaction))
+        new_losers = (
+            it for it in reaction.losers if it not in known and not self._was_not_in_race_before(it, reaction)
+        )
         if loser := next(filter(self._was_received, new_losers), None):
             return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
         if not reaction.race and (
@@ -163,7 +166,7 @@ class Races:
             return _pause(f"{wins} `{min(reaction.losers)}`, but {earlier}")
         return None
 
-    def _has_only_come_early(self, loser: str, reaction: Reaction) -> bool:
+    def _was_not_in_race_before(self, loser: str, reaction: Reaction) -> bool:
         """Return true if a loser continues, and an earlier attempt has begun it only after the end of the winner.
 
         Work outside of steps may then have delayed it in that attempt. Its outcome still returns in the same order.

@@ -102,12 +102,15 @@ class Sequencer:
         ``continues`` is true if the function has not cancelled the operation, so that it may still return.
         """
         reaction, name = self._reaction, operation.name
-        if reaction and operation.began <= reaction.began and operation.step and name not in self._races.received:
+        if reaction is None or operation.began > reaction.began:
+            return
+        is_outcome_outstanding = operation.ordered_by and name not in self._races.received
+        if is_outcome_outstanding:
             # The value is true if the loser may still return to the function. That always holds for the result of a
             # handle, which is not `is_new`, because the function may await it again.
             reaction.losers[name] = not operation.is_new or (continues and reaction.losers.get(name, True))
 
-    def decide_race(self) -> None:
+    def note_race_losers(self) -> None:
         """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
         if (reaction := self._reaction) is None or self._operations.state.ending.error is not None:
             return
@@ -117,7 +120,7 @@ class Sequencer:
                 self.note_loser(rival, continues=True)
             reaction.rivals = []
         for operation in self._open if self.is_reacting else ():
-            if operation.is_dropped:
+            if operation.is_cancel_requested:
                 self.note_loser(operation)
         if pause := self._races.decide(reaction):
             self._operations.abort(pause)
@@ -146,7 +149,7 @@ class Sequencer:
         if self.is_reacting:
             for operation in self._open:
                 operation.is_cancelled_in_order |= operation.is_cancelling
-        self.decide_race()
+        self.note_race_losers()
         self.is_reacting = False
         self._waive_if_winner_is_busy()
 
@@ -188,7 +191,7 @@ class Sequencer:
 
     def _held_losers(self) -> set[Operation]:
         """Return the losers of stored races that would otherwise return or run before they have lost again."""
-        ready = (it for it in self._open if it.step and (it.is_at_gate or it.step in self._records.orders))
+        ready = (it for it in self._open if it.ordered_by and (it.is_at_gate or it.ordered_by in self._records.orders))
         return set() if self._operations.is_closed else {it for it in ready if self._races.winner_over(it.name)}
 
     def _candidates(self, held: set[Operation]) -> Collection[Operation]:
@@ -198,8 +201,8 @@ class Sequencer:
             # The held operations must not depend on a wait, which may take a year and may belong to another branch.
             others = self._open - held
             candidates = [it for it in others if self._rank(it)[0] < inf or it.kind not in ("sleep", "signal")]
-        while candidates and (first := min(candidates, key=self._rank)).step in self._records.orders:
-            skipped = self._operations.deployments.skipped_by(first.step)
+        while candidates and (first := min(candidates, key=self._rank)).ordered_by in self._records.orders:
+            skipped = self._operations.deployments.skipped_by(first.ordered_by)
             if not (added := skipped and self._operations.deployments.added_since(skipped, candidates)):
                 break
             candidates = added
@@ -207,10 +210,12 @@ class Sequencer:
 
     async def _await_winner(self, loser: str) -> None:
         """Pause the task for a held operation, unless work outside of steps may still lead to its winner."""
-        is_busy = has_busy_branch(self._operations.attempt, self._operations.tasks())
+        is_busy = self._has_busy_branch()
         if self._awaits_cancellation() or (is_busy and self._may_delay(loser, DELAY_MAX)):
             await self._until_change(CHECK_INTERVAL)
-        elif is_busy and (gated := [it for it in self._open if it.is_at_gate and it.step not in self._records.orders]):
+        elif is_busy and (
+            gated := [it for it in self._open if it.is_at_gate and it.ordered_by not in self._records.orders]
+        ):
             # Unchanged code may take this long, too. A loser is held again as soon as it has an outcome.
             await self._open_gates(gated)
         else:
@@ -221,10 +226,10 @@ class Sequencer:
         if not (gated := {*gated} - self._queued_waits()):
             await self._until_change()
             return
-        if self._operations.deployments.is_ahead(self._open) and not has_busy_branch(
-            self._operations.attempt, self._operations.tasks()
-        ):
-            self._operations.deployments.needs_marker = True
+        deployments = self._operations.deployments
+        # A busy branch may still reach the stored steps, so new work in front of them then proves no change of code.
+        if deployments.precedes_stored_steps(self._open) and not self._has_busy_branch():
+            deployments.must_record_code_change = True
         self._operations.release(*sorted(gated, key=lambda it: it.began))
         await asyncio.sleep(0)
 
@@ -242,9 +247,9 @@ class Sequencer:
 
     async def _await_added_steps(self) -> None:
         """Wait for the added operations. If they are parked, the task sleeps, and holds the other outcomes back."""
-        if not self._operations.parked or not all(
-            it.awaits_turn or it.is_at_gate for it in self._operations.active.copy()
-        ):
+        operations = self._operations
+        is_only_waiting = operations.parked and all(it.awaits_turn or it.is_at_gate for it in operations.active.copy())
+        if not is_only_waiting:
             await self._until_change()
         elif has_foreign_work(self._operations.attempt, self._operations.tasks()):
             await self._until_change(CHECK_INTERVAL)
@@ -253,8 +258,8 @@ class Sequencer:
 
     async def _idle(self) -> None:
         """Wait for a change, and notice a timeout of the function that expires meanwhile."""
-        # This tests whether the only open operation is in the function's own asyncio task.
-        if [operation.task for operation in self._open] == [self._operations.state.steps.root]:
+        function_task = self._operations.state.steps.root
+        if len(self._open) == 1 and next(iter(self._open)).task == function_task:
             await self._until_change()  # A timeout can only cancel that operation, which has its own check.
             return
         if self._idle_since[0] != self._operations.changes:
@@ -277,23 +282,23 @@ class Sequencer:
         if not self._open or timer.cancelled() or limits_foreign_future(attempt, timer):
             return
         # A timeout beside a busy branch may belong to the work of that branch.
-        if not has_busy_branch(attempt, self._operations.tasks()):
+        if not self._has_busy_branch():
             self._operations.timed_out = min(self._open, key=lambda it: it.began).name
 
     def _rank(self, operation: Operation) -> tuple[float, str, int]:
         """Return the sort key that decides the operation's turn. Operations without an outcome come last."""
-        # An operation has no `step` if it returns a handle. Such operations are sorted by name, because `as_completed`
-        # starts its coroutines in a random order. `orders` has the number of each step that has ended.
-        if operation.step is None:
+        # `ordered_by` is None if an operation returns a handle. Such operations are sorted by name, because
+        # `as_completed` starts its coroutines in a random order. `orders` has the number of each step that has ended.
+        if operation.ordered_by is None:
             return -1, operation.name, operation.began
-        return self._records.orders.get(operation.step, inf), "", operation.began
+        return self._records.orders.get(operation.ordered_by, inf), "", operation.began
 
     async def _give_turn(self, operation: Operation) -> None:
         """Let an operation return its outcome, or wake it so that it can read that outcome."""
         if operation.awaits_turn:
             self.is_reacting, self._operations.timed_out = True, None
-            if operation.step is not None:
-                self._begin_reaction(operation, operation.step)
+            if operation.ordered_by is not None:
+                self._begin_reaction(operation, operation.ordered_by)
         elif not operation.is_at_gate and operation not in self._operations.parked:
             await self._until_change()  # It still reads its outcome.
             return
@@ -312,7 +317,7 @@ class Sequencer:
 
     def _waive_if_busy(self, winner: str) -> None:
         """Give up on repeating a race if work outside of steps takes part, because its timing differs each time."""
-        if has_busy_branch(self._operations.attempt, self._operations.tasks()):
+        if self._has_busy_branch():
             self._races.waive(winner)
 
     def _awaits_cancellation(self) -> bool:
@@ -324,11 +329,7 @@ class Sequencer:
     def _awaits_earlier_step(self, order: float) -> bool:
         """Return true while a busy branch may still reach a stored step that has ended before this number."""
         names = [record["name"] for record in self._records.unreached(self._operations.names, before=order)]
-        if (
-            not names
-            or self._operations.is_closed
-            or not has_busy_branch(self._operations.attempt, self._operations.tasks())
-        ):
+        if not names or self._operations.is_closed or not self._has_busy_branch():
             return False
         if self._may_delay(name := names[0], DELAY_MAX):
             return True
@@ -347,6 +348,9 @@ class Sequencer:
             await in_thread(self._records.refresh, ())
         except (Exception, Suspended) as error:
             self._operations.abort(error)
+
+    def _has_busy_branch(self) -> bool:
+        return has_busy_branch(self._operations.attempt, self._operations.tasks())
 
     def _may_delay(self, reason: Operation | str | int, seconds: float) -> bool:
         """Return true until so much time has passed since the first delay for this reason."""

@@ -1,27 +1,17 @@
 """The implementation of ``step``, ``sleep``, ``signal``, ``call`` and the other operations of one attempt.
 
-Each operation looks for its stored record, does the work that is still missing, and returns the stored outcome. It
-works with any store: the cluster, or the memory of a test.
+The store, which is the cluster or the memory of a test, keeps a *record* with the state and the outcome of each step.
+Each operation looks for its record, does the work that is still missing, and returns the stored outcome.
 
 Each is written once, as a coroutine, for both blocking and ``async`` functions. Without ``is_async`` it blocks instead
-of yielding, and needs no event loop.
+of yielding, and needs no event loop. ``operation.request`` makes a blocking call in the way that suits the function.
 
-Terms from the neighbouring modules:
+Each runs inside the context manager ``Operation``, which has two effects:
 
-* The *ending* of an attempt is the suspension or error that ends it, whatever the function does (``operations.py``).
-* New work waits at a *gate* until the stored outcomes have been returned in their order (``sequencer.py``).
-* A *setback* is an error, a timeout or a failed child that the function has seen (``setbacks.py``).
-* A wait is *abandoned* when the function has stopped awaiting it, and is then *withdrawn* (``abandoned.py``).
-* A *slip* is a programming error such as ``NameError``, which pauses the task (``steps/_mistakes.py``).
-* An operation is *parked* while it waits for its step, and is *active* otherwise (``operations.py``).
-* To *blame* a step is to tell the cluster that a replay must run it again if the attempt fails (``setbacks.py``).
-
-A *try* is one run of a step's code. A *round* is the life of a task from its start, or from a restart, until its result
-or its next restart.
-
-A step's *record* is the dictionary that the store keeps for it, with its state and its outcome. Each public method runs
-inside an ``Operation``, a context manager that tracks it from its start until it returns. ``operation.request`` makes a
-blocking call, such as a request to the store, in the way that suits a blocking or an ``async`` function.
+* An ``async`` function must take the same path in every attempt. So the end of the block waits until the outcomes of
+  all steps that ended earlier have been returned. ``operation.ordered_by`` names the step whose end counts for this.
+* Any exception other than a step's stored failure, such as ``Suspended``, becomes the *ending* of the attempt. The
+  worker reports the ending even if the function catches the exception.
 """
 
 from __future__ import annotations
@@ -79,7 +69,8 @@ class Workflow:
         self._retry_on = retry_on
         self._records = Records(attempt, store)
         self.operations = Operations(attempt, store, self._records, self._end)
-        self._setbacks = self.operations.setbacks
+        #: The waits for signals that the function has stopped awaiting. They must be withdrawn from the cluster, or
+        #: they would take signals that later waits expect.
         self._abandoned = AbandonedWaits(self.operations, store, self._records)
         self._dropped_signals = DroppedSignals(self._records, self.operations.names)
         self._watcher = Watcher(self.operations, self._records, self._abandoned)
@@ -97,14 +88,14 @@ class Workflow:
     ) -> Any:
         """Return the value of a step, and run its code first unless an outcome is stored.
 
-        Each iteration of the loop makes one try, or waits for the backoff before the next try. ``options`` are the
-        arguments of ``with_options``.
+        Each iteration of the loop makes one *try*, which is one run of the code, or waits for the backoff before the
+        next try. ``options`` are the arguments of ``with_options``.
         """
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
             record, run = await self._stored_record(operation, "run"), None
             while record is None or not has_ended(record):
-                # A step is *resting* during the backoff after a failed try.
-                if record and record.get("is_resting"):
+                is_in_backoff = record and record.get("is_resting")
+                if is_in_backoff:
                     record = await self._wait_until_ready(operation, name)
                     continue
                 code = partial(function, *args, **kwargs)
@@ -113,7 +104,7 @@ class Workflow:
                 if run is None:
                     check_code(self._attempt, name, function, kwargs, options)
                 else:
-                    operation.refuse_if_late()
+                    operation.raise_if_must_end()
                 await self._begin_work(operation)
                 if (record := await self._prepare_code(operation, record, undo)) and has_ended(record):
                     break
@@ -137,23 +128,25 @@ class Workflow:
         is_new = name not in self._patches
         self._patches.add(name)
         async with Operation(self.operations, name, is_async, is_new=is_new, has_code=True) as operation:
-            # The sequencer lets an operation without a step go before all outcomes. This one gets its place in the
-            # order only if its answer turns out to be true.
-            operation.step = None
+            # A false answer returns ahead of all other outcomes, so that the old code after it runs in the same order
+            # as before this call was added. Only a true answer is ordered like the outcome of a step.
+            operation.ordered_by = None
             record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
+                # The stored outcomes return first, because the answer depends on the steps that they lead to.
                 await operation.pass_gate()
                 await self._begin_work(operation, is_patch=True)
-                self.operations.refuse_after_stop()
+                self.operations.raise_if_stopped()
                 # If several branches call this concurrently, all of them get the result that is stored first.
                 answer = dumps(not self._records.has_unreached(self.operations.names, self.operations.races.received))
                 record = await self._change(operation, self._store.save, {"output": answer, "is_patch": True})
             if is_patched := bool(_step_value(record, None, None)):
-                operation.step = name
+                operation.ordered_by = name
             return is_patched
 
     def _ends_attempt(self, error: Exception, tries: Tries | None) -> bool:
         """Return true if an error of the code is not stored: the task is retried for it, or pauses."""
+        # A programming error such as `NameError` pauses the task, so that corrected code can run the step again.
         if self._state.pauses_at_mistakes and is_slip(self._attempt, error):
             return True
         # A step with its own retry options stores every error. Otherwise the error ends the attempt if the task may be
@@ -178,15 +171,16 @@ class Workflow:
 
     async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
         """Make one try of a step's code. If the worker's lease has expired, first wait until it is renewed."""
-        self.operations.refuse_after_stop()
+        self.operations.raise_if_stopped()
         while not self._state.host.has_lease():
             await operation.request(self._attempt.stopped.wait, LEASE_PAUSE)
-            self.operations.refuse_after_stop()
+            self.operations.raise_if_stopped()
         run = CodeRun(self._attempt, operation.name, code, tries.timeout if tries else None)
         try:
             await run.run(operation.is_async)
         except asyncio.CancelledError:
-            operation.is_cut_off = True
+            # If the next attempt could run this code again, a later pause waits for an operator to resume the task.
+            operation.was_code_interrupted = True
             raise
         operation.raised = run.error
         return run
@@ -195,7 +189,7 @@ class Workflow:
         """Store the result of the try with this number: either the step's outcome, or that it will be retried."""
         # After a stop, the code may have ended early. The cluster could still accept that partial outcome, because the
         # fencing token stays valid if the worker itself has stopped the attempt.
-        self.operations.refuse_after_stop()
+        self.operations.raise_if_stopped()
         error = run.error
         # `pause_ms` returns the backoff before the next try, or None if this try was the last one.
         if tries and error and (pause_ms := tries.pause_ms(number, None if run.has_timed_out else error)) is not None:
@@ -203,9 +197,10 @@ class Workflow:
         else:
             record = await self._save(operation, run)
         # A fencing token of zero means that no worker runs the attempt, as in a test without a cluster.
-        if run.is_abandoned and self._attempt.fence:
-            # The code still runs after its time limit. Only the worker can end it, and no step may run before that.
-            self.operations.grace = 0
+        if run.is_still_running and self._attempt.fence:
+            # The code has exceeded its time limit. Only the worker can end it, and no step may run before that. So the
+            # attempt is suspended, and the worker stops it without waiting for the function to return.
+            self.operations.seconds_to_return = 0
             raise self.operations.suspension(operation.name)
         return record
 
@@ -215,6 +210,8 @@ class Workflow:
             self._drop_effects({key_hash(key) for key in map(key_of_effect, outcome.get("effects", ())) if key})
             record = await self._change(operation, self._store.save, outcome)
         except Mistake as mistake:
+            # The code has already run. With the step's name in the error, the pause waits for an operator, who either
+            # supplies the value or lets the code run again.
             mistake.unstored = operation.name
             raise
         self._last_saved = operation.name
@@ -267,17 +264,20 @@ class Workflow:
         orders = self._records.orders
         if winner.name not in orders:
             await operation.request(self._records.refresh, ())
-        # A replay or an operator may run the child again, and keep the wait that it has won. The child then ends after
-        # the wait, so the child's end decides when this operation returns.
-        if winner.name not in orders or orders[winner.name] > orders.get(operation.name, 0):
-            operation.step = winner.name
+        # Normally the child ends first, and that ends the wait of `first`. But a replay or an operator may run the
+        # child again, while the wait stays stored as won by it. The result then exists only from the child's new end,
+        # so it must be returned in the order of that end.
+        child_ends_after_wait = winner.name not in orders or orders[winner.name] > orders.get(operation.name, 0)
+        if child_ends_after_wait:
+            operation.ordered_by = winner.name
         return await self._result(operation, winner)
 
     async def _wait_for_signal(self, operation: Operation, timeout: Any, fields: Named) -> Record:
         operation.sources = fields.get("of") or [operation.name]
         await self._begin_wait(operation, "signal", timeout, fields)
         record = await self._wait_until_ready(operation, operation.name)
-        operation.has_setback = record["state"] == "elapsed"
+        # If the function fails right after a timeout, a replay repeats this wait.
+        operation.has_timeout_or_failed_child = record["state"] == "elapsed"
         self._dropped_signals.note_wait(record)
         return record
 
@@ -312,7 +312,7 @@ class Workflow:
             if record is None or not has_ended(record):
                 await self._begin_work(operation)
                 await self._prepare_code(operation, record, None)
-                self.operations.refuse_after_stop()
+                self.operations.raise_if_stopped()
                 key = _shortened_key(self._attempt.key_of(name))
                 id = await operation.request(self._store.spawn, checked(call, "a child"), key, options)
                 record = await self._change(operation, self._store.save, {"output": dumps(id)})
@@ -330,7 +330,8 @@ class Workflow:
             children = await operation.request(Children, self._store, name, kind, inputs)
             await self._submit(operation, children, undo, options)
             outcomes = await operation.request(children.outcomes, await self._wait_until_ready(operation, name))
-            operation.has_setback = any(isinstance(outcome, StepFailed) for outcome in outcomes)
+            # If the function fails right after it has seen failed children, a replay repeats this step.
+            operation.has_timeout_or_failed_child = any(isinstance(outcome, StepFailed) for outcome in outcomes)
             return outcomes
 
     async def _start(self, operation: Operation, child: Call[T], undo: Any, options: Named) -> Started[T]:
@@ -371,7 +372,7 @@ class Workflow:
     def accept_result(self) -> None:
         """Prepare for the result of the function, or note an ending that replaces it. This may block."""
         try:
-            self._finish_round()
+            self._prepare_result_or_restart()
         except (Exception, Suspended) as error:
             self.operations.abort(error)
         else:
@@ -390,10 +391,11 @@ class Workflow:
             except (Exception, Suspended) as ending:
                 self.operations.abort(ending)
 
-    def _finish_round(self, *, is_restart: bool = False) -> None:
+    def _prepare_result_or_restart(self, *, is_restart: bool = False) -> None:
         """Before a result or a restart, withdraw the abandoned waits, and check that no step or signal is lost."""
-        # A branch that was cut short may have been given a coroutine that it had no chance to await.
-        if not self.operations.has_cut_short:
+        # A step's coroutine that was never awaited shows a missing `await`, unless a cancellation or an error has ended
+        # its asyncio task early.
+        if not self.operations.allows_unawaited_coroutines:
             self._state.steps.coroutines.refuse_unawaited()
         if not self._records.is_read:
             self._records.read()
@@ -412,33 +414,35 @@ class Workflow:
             warn(self._attempt, f"the task returns, so the child of {steps} is cancelled unless it has ended; {remedy}")
 
     async def restart(self, args: Sequence[Any], kwargs: Named) -> NoReturn:
-        """End this round, so that the task starts again with these arguments.
+        """End the attempt, so that the task starts again with these arguments and without its steps.
 
         The only other open operations may be those that the function has cancelled.
         """
         async with Operation(self.operations, "", False, is_new=False) as operation:
             others = {*self.operations.active, *self.operations.parked} - {operation}
-            if running := [it.name for it in others if not it.is_dropped]:
+            if running := [it.name for it in others if not it.is_cancel_requested]:
                 raise Mistake(f"the task restarts during the step `{min(running)}`; await that first")
-            self.operations.decide_race(others)
-            self.operations.refuse_after_ending()
+            # The cancelled operations have lost a race. The task pauses if an earlier attempt saw another winner.
+            self.operations.note_race_losers(others)
+            self.operations.raise_if_ending()
             # A wait whose request is still in flight may take a signal, which the restart would discard.
-            for request in self.operations.beginning.copy():
+            for request in self.operations.waits_in_flight.copy():
                 request.wait()
             for loser in others:
-                self.operations.has_cut_short = True
+                self.operations.allows_unawaited_coroutines = True
                 self._abandoned.note_cancelled(loser.name)
-            self._finish_round(is_restart=True)
+            self._prepare_result_or_restart(is_restart=True)
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
             headers = with_header(self._attempt.headers, new)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
     def blame_for(self, error: BaseException) -> None:
-        """Tell the store which steps a replay must repeat after this error. See ``setbacks.py``."""
+        """Tell the store which steps have led to this error of the function, so that a replay runs them again."""
         blamed = self._steps_to_blame(error)
         if blamed and isinstance(error, Exception) and self._attempt.is_final(error):
+            # The replay must also restart the timers that have lost a race to these steps, so it needs those races.
             with suppress(Stopped, Suspended):  # The attempt reports its own error.
-                self.operations.races.store_last(blamed)
+                self.operations.races.store_only_won_by(blamed)
         for name in blamed:
             self._store.blame(name)
 
@@ -449,7 +453,7 @@ class Workflow:
                 await in_thread(self.blame_for, error)
 
     def _steps_to_blame(self, error: BaseException) -> list[str]:
-        return sorted(self._setbacks.to_blame(_failed_steps(error)) & self.operations.names)
+        return sorted(self.operations.setbacks.to_blame(_failed_steps(error)) & self.operations.names)
 
     def _end(self, error: BaseException) -> None:
         """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
@@ -457,7 +461,7 @@ class Workflow:
             name_task(self._attempt, error)
             self._state.ending.note(pause_for(self._attempt, error) or error)
         if isinstance(error, Exception) and not isinstance(error, Stopped):
-            self.operations.refuse_after_ending()
+            self.operations.raise_if_ending()
 
     # ---- records ----
 
@@ -476,31 +480,35 @@ class Workflow:
     async def _begin_work(self, operation: Operation, *, is_patch: bool = False) -> None:
         """Wait until an operation may do something that has no stored outcome.
 
-        Before such new work, the cluster must learn what the function has decided so far: the losers of its races, the
-        waits that it has abandoned, and whether a deployment has changed its steps.
+        Before such new work, the cluster must learn what the function has decided so far, so that later attempts
+        decide the same: the losers of its races (as in ``asyncio.wait``), the waits that it has abandoned, and whether
+        a deployment has added steps in front of stored ones.
         """
-        if operation.step is not None:
+        is_ordered = operation.ordered_by is not None
+        if is_ordered:
+            # Wait until the stored outcomes have been returned. The function may react by cancelling this operation.
             await operation.pass_gate()
-        if operation.step is None or not operation.is_async:  # The sequencer does this before it opens a gate.
-            self.operations.decide_race()
-            self.operations.refuse_after_ending()
+        has_gate_noted_losers = is_ordered and operation.is_async
+        if not has_gate_noted_losers:
+            self.operations.note_race_losers()
+            self.operations.raise_if_ending()
         if self.operations.races.unstored:
             await operation.request(self.operations.races.store)
         if self._abandoned:
             await operation.request(self._abandoned.withdraw)
         if not is_patch:
             self._dropped_signals.check_new_work(operation.name, self.operations.open_names())
-        if self.operations.deployments.needs_marker:
-            await operation.request(self.operations.deployments.store_marker)
+        if self.operations.deployments.must_record_code_change:
+            await operation.request(self.operations.deployments.record_code_change)
 
     async def _wait_until_ready(self, operation: Operation, name: str) -> Record:
         """Wait until the step with this name is ready, and return its record."""
         while not is_ready(self._records[name]):
             if operation.is_async:
-                self._watcher.start()
+                self._watcher.start()  # It wakes this operation, or suspends the attempt once nothing else is running.
             elif self._abandoned:
                 self._abandoned.withdraw()
-            await operation.park(name)
+            await operation.park(name)  # In a blocking function, this raises `Suspended`.
         return self._records[name]
 
 

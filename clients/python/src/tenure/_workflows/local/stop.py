@@ -50,7 +50,7 @@ class StoppingWorkflow(Workflow):
     def _trace(self, refused_at: int, frame: FrameType, event: str, _: object) -> Any:
         # An instruction before `refused_at`, where the frame was at the refusal, means that a loop has jumped back.
         if event == "line" and frame.f_lasti < refused_at:
-            self.operations.refuse_after_ending()
+            self.operations.raise_if_ending()
         return frame.f_trace
 
 
