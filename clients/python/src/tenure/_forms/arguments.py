@@ -36,10 +36,10 @@ from .decoding import entries_of, from_json, is_object
 from .expected import Expected, ExpectedArguments
 from .header import Header, Names
 from .hints import scope_of
-from .instances import annotated_classes, layout_of, places_in
+from .instances import annotated_classes, layout_of, positional_fields_in
 from .losses import PLAIN
 from .marks import DEFAULT, GIVEN, MARK, Input, Origin, without_marks
-from .positions import Place, check_places, check_positions, claim_places, claim_positions
+from .positions import AnnotatedValue, check_held_classes, check_positions, claim_held_classes, claim_positions
 from .remarks import Remarks, log, warn
 from .shapes import ANY, NONE, Reader
 from .values import TAG, Objects, name_of, to_json, with_objects
@@ -93,13 +93,18 @@ class Parameters:
             warn(remarks)
             claims = self.claims(args, kwargs, unchecked, objects)
         # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
-        # Text that ends in a mark lacks none. The longer form needs only `MARK`, and a single value also `GIVEN`.
-        ending = "" if text[-1] in (GIVEN, DEFAULT) else MARK if text.startswith(_CALL) else MARK + GIVEN
+        if text[-1] in (GIVEN, DEFAULT):
+            ending = ""  # The text has its marks.
+        elif text.startswith(_CALL):
+            ending = MARK
+        else:
+            ending = MARK + GIVEN  # The text is a single value.
         # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
         if not needs_no_conversion and text[-1] == "}" and self._would_misread(args, kwargs):
             text, ending = text + ending, ""
         names = self._names(kwargs) if kwargs else {}
-        return Input(text, ending, claims, names, max(len(args), len(self._positional), 1))
+        free_place = max(len(args), len(self._positional), 1)
+        return Input(text, ending, claims, names, free_place)
 
     def claims(self, args: Sequence[Any], kwargs: Mapping[str, Any], unchecked: Unchecked, objects: Objects) -> Claims:
         """Return the claims for a call. ``objects`` are those in its arguments."""
@@ -112,14 +117,16 @@ class Parameters:
             claim_positions(objects, self._annotated, claims)
         if "enums" in claims or "tuples" in claims:
             with suppress(RecursionError):  # An object of a registered type may contain itself.
-                claim_places(self._places(args, kwargs), claims)
+                claim_held_classes(self._annotated_values(args, kwargs), claims)
         return claims
 
-    def _places(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[Place]:
-        """Yield the arguments of a call, and the fields of the objects in them."""
-        positional, named = self.expected.each(lambda key, it, value: Place(key, it.shape.classes, value), args, kwargs)
+    def _annotated_values(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[AnnotatedValue]:
+        """Yield the arguments of a call, and the fields in them that may hold an enum or a named tuple."""
+        positional, named = self.expected.each(
+            lambda key, expected, value: AnnotatedValue(key, expected.shape.classes, value), args, kwargs
+        )
         yield from (*positional, *named.values())
-        yield from places_in([args, kwargs])
+        yield from positional_fields_in([args, kwargs])
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Return the JSON of a call. Named arguments become positional, and defaults are added, where that is safe."""
@@ -145,8 +152,11 @@ class Parameters:
         """Return the names of the arguments that :meth:`write` may turn into positional ones."""
         if self._decorator_signature is not None:
             return {}
-        places = enumerate(self._positional)
-        return {place: one.name for place, one in places if one.name in kwargs and one.kind is not one.POSITIONAL_ONLY}
+        return {
+            index: one.name
+            for index, one in enumerate(self._positional)
+            if one.name in kwargs and one.kind is not one.POSITIONAL_ONLY
+        }
 
     def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
@@ -166,7 +176,7 @@ class Parameters:
                 lambda _, expected, it: from_json(it, _TAG, expected.shape, is_input=True, claims=claims), args, kwargs
             )
         if not self.expected.is_annotated or self.expected.are_unchanged(args, kwargs):
-            self._check_places(args, kwargs, claims)
+            self._check_held_classes(args, kwargs, claims)
             return args, kwargs
         if origin.is_foreign:
             self.refuse_objects(args, kwargs)
@@ -185,20 +195,20 @@ class Parameters:
         remarks: Remarks = []
         arguments = self.expected.received(args, kwargs, remarks, claims)
         log(remarks)
-        self._check_places(*arguments, claims)
+        self._check_held_classes(*arguments, claims)
         return arguments
 
-    def _check_places(self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None) -> None:
+    def _check_held_classes(self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None) -> None:
         """Raise :class:`ValueError` if another class has changed the meaning of a restored argument or field."""
         if claims and "places" in claims:
             remarks: Remarks = []
             with suppress(RecursionError):  # An object of a registered type may contain itself.
-                check_places(self._places(args, kwargs), claims, remarks)
+                check_held_classes(self._annotated_values(args, kwargs), claims, remarks)
             log(remarks)
 
     def refuse_objects(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`ValueError` if a scalar parameter would get a JSON object, other than the failure of a hook."""
-        if (expected := self.expected.object_for_scalar(args, kwargs)) and not (args and _is_hook_input(args[0])):
+        if (expected := self.expected.scalar_given_a_dict(args, kwargs)) and not (args and _is_hook_input(args[0])):
             raise ValueError(
                 f"{expected.subject} is annotated as `{expected.shape.name}`, and cannot be a JSON object; "
                 "send the value itself, or one object whose keys are the names of the parameters"
@@ -207,11 +217,11 @@ class Parameters:
     @cached_property
     def expected(self) -> ExpectedArguments:
         """The annotations of the parameters. They are read late, since they may name a class below the function."""
-        # The annotations are certain to apply unless a decorator may change the arguments.
-        signature, is_certain = self._consumer_signature, not hasattr(self._outermost_consumer, "__wrapped__")
+        signature, is_decorator = self._consumer_signature, hasattr(self._outermost_consumer, "__wrapped__")
+        # A signature with only `*args` and `**kwargs` says nothing about the arguments.
         if all(one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in signature.parameters.values()):
             signature = self._signature
-        return ExpectedArguments(self._name, signature, scope_of(self._function), is_certain=is_certain)
+        return ExpectedArguments(self._name, signature, scope_of(self._function), decorator_may_convert=is_decorator)
 
     @cached_property
     def result(self) -> Expected:
@@ -219,7 +229,7 @@ class Parameters:
         shape = Reader().shape_of(self._signature.return_annotation, scope_of(self._function))
         inner = inspect.unwrap(self._function, stop=lambda layer: not hasattr(type(layer), "_is_transparent"))
         subject = f"the result of `{self._name}`"
-        return Expected(subject, ANY if shape is NONE else shape, is_certain=not hasattr(inner, "__wrapped__"))
+        return Expected(subject, ANY if shape is NONE else shape, decorator_may_convert=hasattr(inner, "__wrapped__"))
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`TypeError` if a call with these arguments certainly does not fit."""
@@ -283,9 +293,8 @@ class Parameters:
         has_scalar_default = first and first.annotation is first.empty and isinstance(first.default, (str, int, float))
         # The object cannot be the first argument if that parameter is annotated as a scalar. Unless the object is
         # empty, a scalar default counts, too, and so does a function that cannot be called with one argument.
-        if not (
-            is_scalar or (value and has_scalar_default) or (value and self._rejects_single_argument)
-        ) or _is_hook_input(value):
+        cannot_be_first = is_scalar or (value and (has_scalar_default or self._rejects_single_argument))
+        if not cannot_be_first or _is_hook_input(value):
             return False
         try:
             self._signature.bind(**value)
@@ -306,7 +315,7 @@ class Parameters:
         """Return true if a receiver that sees no marks would take a dictionary for named arguments, or refuse it."""
         values = [*args, *kwargs.values()]
         is_named = len(values) == 1 and isinstance(values[0], dict) and self._is_arguments_by_name(values[0])
-        return is_named or self.expected.object_for_scalar(args, kwargs) is not None
+        return is_named or self.expected.scalar_given_a_dict(args, kwargs) is not None
 
     def _bind(
         self, args: Sequence[Any], kwargs: Mapping[str, Any], decorator: inspect.Signature | None
@@ -351,7 +360,7 @@ class Parameters:
         if marks is not None:
             values = [value] if len(marks) == 1 else [] if value is None else value
             if isinstance(values, list) and len(values) == len(marks):
-                return {place: values[place] for place, mark in enumerate(marks) if mark == GIVEN}
+                return {index: values[index] for index, mark in enumerate(marks) if mark == GIVEN}
         if origin.names is not None:  # The caller is this package, which leaves only a single value unmarked.
             return {0: value}
         return dict(enumerate(self._unmarked(value))) if payload else {}
@@ -360,13 +369,13 @@ class Parameters:
         """Return the positional and the named arguments. A value after a gap is passed by its parameter's name."""
         args: list[Any] = []
         kwargs = {}
-        for place, value in given.items():
-            if place in names:
-                kwargs[names[place]] = value
-            elif place == len(args):
+        for index, value in given.items():
+            if index in names:
+                kwargs[names[index]] = value
+            elif index == len(args):
                 args.append(value)
-            elif place < len(self._positional):
-                kwargs[self._positional[place].name] = value
+            elif index < len(self._positional):
+                kwargs[self._positional[index].name] = value
             else:
                 raise ValueError("too many positional arguments")
         return args, kwargs
@@ -392,10 +401,10 @@ class Parameters:
 
     def _ambiguous_list(self, value: list[Any]) -> list[Any]:
         """Return the arguments for a list, if the function accepts both one argument and as many as it has items."""
-        may_be_one = self.expected.may_be_first(value)
+        may_be_one = self.expected.may_be_first_argument(value)
         doubt = f"could mean 1 or {len(value)} arguments"
         # Many annotations omit `None`, so it is no evidence against several arguments.
-        if may_be_one and value[0] is not None and not self.expected.may_be_first(value[0]):
+        if may_be_one and value[0] is not None and not self.expected.may_be_first_argument(value[0]):
             # Earlier releases have split such a list, and a caller may rely on that despite the annotation.
             if len(value) == len(self._positional):
                 log([f"a list for `{self._name}` {doubt}, and is taken as 1, as the first annotation says"])

@@ -14,11 +14,13 @@ submitted by its name. Empty claims, in contrast, say that everything matches.
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Final, TypedDict
 
 #: The arguments and fields that may not match their annotations. The key is the position or the name of an argument, or
-#: ``Class.field``. The value is ``None`` for a mismatch, or else the annotation that could not be resolved.
+#: ``Class.field``. The value is ``MISMATCH``, or else the text of an annotation that could not be resolved.
 Unchecked = dict[str, "str | None"]
+#: The entry of ``Unchecked`` for a value that is known not to match.
+MISMATCH: Final = None
 
 
 class EnumClaim(TypedDict):
@@ -65,7 +67,7 @@ def has_matched(claims: Claims | None, subject: str, annotation: str) -> bool:
     unchecked = claims.get("unchecked", {})
     # If the caller could not resolve its annotation, it has checked nothing. A different text still shows that the two
     # annotations differ.
-    return subject not in unchecked or unchecked[subject] not in (None, annotation)
+    return subject not in unchecked or unchecked[subject] not in (MISMATCH, annotation)
 
 
 def text_of(annotation: object) -> str:

@@ -165,7 +165,9 @@ class _Decoder:
         layout, fields, claims = layout_of(cls), {}, self._claims
         shapes = layout.shapes
         for name, data in sent.items():
-            if name in shapes or layout.keeps(name, claims, self.remarks, may_refuse=self._is_input and name in given):
+            # An unknown field is an error only in the input of a task, and only if the sender has set it explicitly.
+            may_refuse = self._is_input and name in given
+            if name in shapes or layout.keeps(name, claims, self.remarks, may_refuse=may_refuse):
                 fields[name] = parsed[name] if name in parsed else self.value(data, shapes.get(name, ANY))
         # Compare each field with its annotation in this process, which may differ from the sender's.
         for name, value in with_mapping_classes(cls, fields).items():

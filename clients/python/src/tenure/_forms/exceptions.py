@@ -146,9 +146,9 @@ def _class_named(name: str, stored: list[str]) -> type | None:
 def _decode_error(form: dict[str, Any]) -> BaseException:
     # An argument or attribute whose class this process lacks is skipped, because most handlers never read it.
     args, attributes = [None] * len(form["args"]), {}
-    for place, part in enumerate(form["args"]):
+    for index, part in enumerate(form["args"]):
         with suppress(ValueError):
-            args[place] = _decode_part(part)
+            args[index] = _decode_part(part)
     for name, part in form["attributes"].items():
         if _is_attribute(name) or name in _CAUSES:
             with suppress(ValueError):

@@ -4,15 +4,14 @@ The caller of a task passes each value through ``sent`` before it is encoded as 
 ``received`` after decoding. ``Expected`` does this for one value, and ``ExpectedArguments`` for all arguments of a
 call.
 
-A *shape* is a parsed annotation. It *restores* the types that JSON loses, such as a tuple that arrives as a list, and
-records its findings in ``Notes``. ``shape.unchanged`` has the classes whose instances need no conversion. A *loss* is a
-type that the receiver cannot restore. *Remarks* are the warnings that are collected for the log.
+A ``Shape`` is a parsed annotation. Its method ``restore`` brings back the types that JSON loses, such as a tuple that
+arrives as a list, and records its findings in ``Notes``. Warnings for the log are collected in ``remarks``.
 
 A *misfit* is a value that its annotation does not describe, such as a string for an ``int``. It is passed on as it is,
-with a warning, because many functions work although their annotations are imprecise. But the sender also transmits
-*claims*, which say which values have matched its own annotations (see :mod:`.claims`). The receiver refuses a misfit
-that has matched there, because the two sides must have different versions of the code. The exception is a *doubtful*
-misfit, which can also arise with the same code. Invalid JSON for a class is always refused.
+with a warning, because many functions work although their annotations are imprecise. But the sender also tells the
+receiver which values have matched its own annotations (see :mod:`.claims`). If such a value is a misfit at the
+receiver, the two sides have different versions of the code, and the receiver refuses it. Invalid JSON for a class is
+always refused.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from contextlib import suppress
 from datetime import date, datetime
 from typing import Any
 
-from .claims import Claims, Unchecked, has_matched, text_of
+from .claims import MISMATCH, Claims, Unchecked, has_matched, text_of
 from .decoding import from_json
 from .hints import Scope
 from .losses import loss_in
@@ -39,46 +38,55 @@ class Placeholder(dict[str, Any]):
 class Expected:
     """The annotation of one parameter, or of a result.
 
-    ``is_certain`` is false if a decorator may convert the value. Then only the types that JSON loses are restored.
+    If a decorator may convert the value, the annotation may describe the value only after that conversion. Then a
+    misfit is neither reported nor refused, and only the types that JSON loses are restored.
     """
 
     #: The parameter's annotation, if that is a string.
     text = ""
-    #: False if the annotation has a name that this process lacks, so that it cannot check a value.
+    #: False if the annotation has a name that this process has not imported, so that it cannot check a value.
     is_resolved = True
 
-    def __init__(self, subject: str, shape: Shape = ANY, *, is_certain: bool = True) -> None:
-        self.subject, self.shape, self._is_certain = subject, shape, is_certain
+    def __init__(self, subject: str, shape: Shape = ANY, *, decorator_may_convert: bool = False) -> None:
+        self.subject, self.shape, self._decorator_may_convert = subject, shape, decorator_may_convert
 
     def sent(self, value: Any, remarks: Remarks) -> tuple[Any, bool]:
         """Return the value to encode, and true if it matches. Raises :class:`ValueError` if the receiver refuses it."""
+        # `unchanged` has the classes whose instances match the annotation and need no conversion.
         if type(value) in self.shape.unchanged or type(value) is Placeholder:
             return value, True
         try:
+            # This is a trial run of the receiver's conversion, so only the findings are used.
             notes = self._restore(value, is_sending=True)[1]
         except RecursionError:
             return value, False  # The encoder names the cause.
         self._remark_misfit(notes, remarks)
-        # A misfit causes no warning if a decorator may convert the value, but JSON may still lose its types.
-        loss = notes.loss or (notes.misfit and not self._is_certain and loss_in(value))
-        if loss and not notes.is_ambiguous:
-            remarks.append(f"{self.subject} changes on its way: {loss}; {KEEP_TYPES}")
-        is_inexact = notes.misfit or notes.has_inexact_members or self._is_datetime_for_date(value)
-        # If the annotation alone cannot restore the value, `Exact` makes the encoder send all its types.
-        return Exact(value) if notes.is_ambiguous else value, not is_inexact
+        # `lost_type` describes a part of the value that the receiver will get with another type.
+        lost_type = notes.loss
+        if not lost_type and notes.misfit and self._decorator_may_convert:
+            lost_type = loss_in(value)  # This misfit has caused no warning, but JSON may still change it.
+        matches = not (notes.misfit or notes.has_mistyped_set_items or self._is_datetime_for_date(value))
+        if notes.needs_type_tags:
+            # The receiver would take the plain JSON for another type. `Exact` makes the encoder send all types.
+            return Exact(value), matches
+        if lost_type:
+            remarks.append(f"{self.subject} changes on its way: {lost_type}; {KEEP_TYPES}")
+        return value, matches
 
-    def received(self, value: Any, remarks: Remarks, *, is_strict: bool = False) -> Any:
-        """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid.
-
-        ``is_strict`` says that the value has matched the sender's annotation.
-        """
+    def received(self, value: Any, remarks: Remarks, *, matched_at_sender: bool = False) -> Any:
+        """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid."""
         if self.shape is ANY or type(value) in self.shape.unchanged:
             return value
-        restored, notes = self._restore(value, is_sending=False, is_strict=is_strict)
-        if is_strict and self._is_datetime_for_date(value):
-            notes.reject(value, self.shape.name)
-        if is_strict and notes.misfit and self._is_certain and not notes.is_doubtful:
-            raise ValueError(f"{self.subject} does not fit its annotation: {notes.misfit}")
+        # The items of a set arrive with their own types. If those have matched the sender's annotation, any difference
+        # from ours is due to a change of the code, so the items are converted.
+        restored, notes = self._restore(value, is_sending=False, converts_set_items=matched_at_sender)
+        if matched_at_sender:
+            if self._is_datetime_for_date(value):
+                notes.reject(value, self.shape.name)  # Sets `notes.misfit`.
+            # `is_doubtful` says that the conversion to JSON may have caused the misfit.
+            may_be_same_code = self._decorator_may_convert or notes.is_doubtful
+            if notes.misfit and not may_be_same_code:
+                raise ValueError(f"{self.subject} does not fit its annotation: {notes.misfit}")
         self._remark_misfit(notes, remarks)
         return restored
 
@@ -86,29 +94,31 @@ class Expected:
         """Return true if the annotation does not describe a decoded value."""
         return type(value) not in self.shape.unchanged and bool(self._restore(value, is_sending=False)[1].misfit)
 
-    def refuses_object(self, value: Any) -> bool:
-        """Return true for a dictionary in place of a scalar."""
-        return self.shape.is_scalar and self._is_certain and isinstance(value, dict)
+    def is_dict_for_scalar(self, value: Any) -> bool:
+        """Return true if the value is a dictionary, although the annotation demands a scalar such as an ``int``."""
+        return self.shape.is_scalar and not self._decorator_may_convert and isinstance(value, dict)
 
     def _is_datetime_for_date(self, value: Any) -> bool:
         """Return true for a ``datetime`` in place of a ``date``. It is a subclass, but never equals a ``date``."""
         return isinstance(value, datetime) and date in self.shape.unchanged and datetime not in self.shape.unchanged
 
-    def _restore(self, value: Any, *, is_sending: bool, is_strict: bool = False) -> tuple[Any, Notes]:
-        notes = Notes(is_sending=is_sending, converts=self._is_certain, converts_members=is_strict)
+    def _restore(self, value: Any, *, is_sending: bool, converts_set_items: bool = False) -> tuple[Any, Notes]:
+        # A decorator may expect the plain JSON, which then must not be converted to a dataclass, a date or the like.
+        converts = not self._decorator_may_convert
+        notes = Notes(is_sending=is_sending, converts=converts, converts_set_items=converts_set_items)
         try:
             return self.shape.restore(value, notes), notes
         except ValueError as error:
-            if self._is_certain:
-                raise ValueError(f"{self.subject} does not fit its annotation: {error}") from None
-            return value, notes
+            if self._decorator_may_convert:
+                return value, notes
+            raise ValueError(f"{self.subject} does not fit its annotation: {error}") from None
 
     def _remark_misfit(self, notes: Notes, remarks: Remarks) -> None:
-        if notes.misfit and self._is_certain:
+        if notes.misfit and not self._decorator_may_convert:
             remarks.append(f"{self.subject} does not fit its annotation: {notes.misfit}; correct one of them")
 
 
-class _Unplaced(Expected):
+class _UnknownParameter(Expected):
     """An argument whose parameter is unknown. The receiver cannot restore it, so it travels with all its types."""
 
     def sent(self, value: Any, remarks: Remarks) -> tuple[Any, bool]:
@@ -121,7 +131,7 @@ class _Unplaced(Expected):
 class ExpectedArguments:
     """The annotations of all parameters of a function."""
 
-    def __init__(self, owner: str, signature: inspect.Signature, scope: Scope, *, is_certain: bool) -> None:
+    def __init__(self, owner: str, signature: inspect.Signature, scope: Scope, *, decorator_may_convert: bool) -> None:
         # The annotations of `*args` and `**kwargs`.
         self._more_positional = self._more_named = Expected(f"an argument of `{owner}`")
         self._positional: dict[str, Expected] = {}
@@ -129,7 +139,8 @@ class ExpectedArguments:
         for name, parameter in signature.parameters.items():
             shape = (reader := Reader()).shape_of(parameter.annotation, scope)
             shape = shape.or_none() if parameter.default is None else shape
-            expected = Expected(f"the argument `{name}` of `{owner}`", shape, is_certain=is_certain)
+            subject = f"the argument `{name}` of `{owner}`"
+            expected = Expected(subject, shape, decorator_may_convert=decorator_may_convert)
             expected.text, expected.is_resolved = text_of(parameter.annotation), not reader.unresolved
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
                 self._positional[name] = expected
@@ -148,14 +159,17 @@ class ExpectedArguments:
         self.is_annotated = any(shape is not ANY for shape in shapes)
         self._has_scalar = any(shape.is_scalar for shape in shapes)
         #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
-        self._may_shift = self.is_annotated and not is_certain
+        self._positions_may_shift = self.is_annotated and decorator_may_convert
         self._first = (*self._by_position, self._more_positional)[0]
         #: The shape of the first positional parameter.
         self.first = self._first.shape
 
-    def may_be_first(self, data: Any) -> bool:
-        """Return false if the annotation of the first positional parameter rules out this JSON data."""
-        if self.first is ANY or self._may_shift:
+    def may_be_first_argument(self, data: Any) -> bool:
+        """Return false if the annotation of the first positional parameter rules out this JSON data.
+
+        The input ``[1, 2]`` from another language may be one argument or two. The worker asks this to decide.
+        """
+        if self.first is ANY or self._positions_may_shift:
             return True
         try:
             return not self._first.is_misfit(from_json(data, TAG.encode(), self.first, is_input=True))
@@ -164,7 +178,7 @@ class ExpectedArguments:
 
     def are_unchanged(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
         """Return true if the classes of the arguments alone show that they need no conversion."""
-        if len(args) > len(self._unchanged) or self._may_shift:
+        if len(args) > len(self._unchanged) or self._positions_may_shift:
             return False
         for name, value in kwargs.items():
             if type(value) not in self._named.get(name, self._more_named).shape.unchanged:
@@ -186,9 +200,10 @@ class ExpectedArguments:
             if type(value) is Placeholder and not prepare:
                 return value
             value, matches = prepare(expected, value, remarks) if prepare else expected.sent(value, remarks)
-            # A misfit is recorded as `None`. If the annotation could not be resolved, its text is recorded.
-            if not (matches and expected.is_resolved):
-                unchecked[key] = expected.text if matches else None
+            if not matches:
+                unchecked[key] = MISMATCH
+            elif not expected.is_resolved:
+                unchecked[key] = expected.text  # The receiver can at least compare this with its own annotation.
             return value
 
         return *self.each(send, args, kwargs), unchecked
@@ -199,15 +214,21 @@ class ExpectedArguments:
         """Return decoded arguments as annotated. Raises :class:`ValueError` if one is invalid."""
 
         def receive(key: str, expected: Expected, value: Any) -> Any:
-            return expected.received(value, remarks, is_strict=has_matched(claims, key, expected.text))
+            return expected.received(value, remarks, matched_at_sender=has_matched(claims, key, expected.text))
 
         return self.each(receive, args, kwargs)
 
-    def object_for_scalar(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Expected | None:
-        """Return the first scalar parameter that would get a dictionary."""
+    def scalar_given_a_dict(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Expected | None:
+        """Return the first scalar parameter that would get a dictionary.
+
+        In an input from another language, such a dictionary is probably a failed attempt to pass arguments by name. The
+        worker refuses it, so a Python caller must mark an input in which the dictionary is intended.
+        """
         if not self._has_scalar:
             return None
-        positional, named = self.each(lambda _, expected, it: expected.refuses_object(it) and expected, args, kwargs)
+        positional, named = self.each(
+            lambda _, expected, it: expected.is_dict_for_scalar(it) and expected, args, kwargs
+        )
         return next(filter(None, [*positional, *named.values()]), None)
 
     def each(
@@ -217,8 +238,8 @@ class ExpectedArguments:
         by_position, more = self._by_position, self._more_positional
         # Suppose that a decorator supplies `db` to `def f(db, x)`. The caller's first argument is then `x`. So with a
         # decorator, positions are trusted only if the call has a value for every positional parameter.
-        if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(by_position):
-            by_position, more = [], _Unplaced(more.subject)
+        if self._positions_may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(by_position):
+            by_position, more = [], _UnknownParameter(more.subject)
         positional = [apply(str(n), by_position[n] if n < len(by_position) else more, it) for n, it in enumerate(args)]
         return positional, {key: apply(key, self._named.get(key, self._more_named), it) for key, it in kwargs.items()}
 

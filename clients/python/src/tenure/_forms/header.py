@@ -75,8 +75,8 @@ def headers_for(kind: str, names: Names, seal: str = "", seal_place: int = 0) ->
     ``seal_place`` is the position in the list of names at which the seal is written. No argument may have it.
     """
     entries = [UNNAMED] * (seal_place if seal else max(names, default=-1) + 1)
-    for place, name in names.items():
-        entries[place] = name
+    for position, name in names.items():
+        entries[position] = name
     return {HEADER: f"{kind}({', '.join([*entries, seal] if seal else entries)})"} if entries or seal else {}
 
 
@@ -86,7 +86,7 @@ def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
         return None
     named_kind, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
     listed, brace, seal = listed.partition("{")
-    names = {place: name for place, name in enumerate(listed.split(", ")) if name not in (UNNAMED, "")}
+    names = {position: name for position, name in enumerate(listed.split(", ")) if name not in (UNNAMED, "")}
     return Header(names, brace + seal) if named_kind == kind and (names or brace) else None
 
 

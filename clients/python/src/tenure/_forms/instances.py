@@ -9,8 +9,8 @@ receiver calls ``Layout.keeps`` and ``Layout.revised``.
 A field is converted only if the claims prove that the code has changed. Otherwise it keeps the value that the
 application has put there, whatever the annotation says.
 
-A *model* is a class of pydantic. A *shape* is a parsed annotation, which can restore a value to the annotated type. A
-*misfit* is a value that its annotation does not describe. *Remarks* are the warnings that are collected for the log.
+A *model* is a class of pydantic. A ``Shape`` is a parsed annotation, which can restore a value to the annotated type. A
+*misfit* is a value that its annotation does not describe. Warnings for the log are collected in ``remarks``.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from functools import cached_property, lru_cache
 from typing import Any
 
 from . import models
-from .claims import Claims, has_matched, text_of
+from .claims import MISMATCH, Claims, has_matched, text_of
 from .hints import fields_of
 from .losses import PLAIN
-from .positions import Place
+from .positions import AnnotatedValue
 from .remarks import Remarks
 from .sets import plain_type
 from .shapes import Notes, Reader, Shape
@@ -43,7 +43,7 @@ class Layout:
             hints: dict[str, tuple[Any, Any]] = {name: (field.annotation, {}) for name, field in fields.items()}
         else:
             fields, hints = {field.name: field for field in dataclasses.fields(cls)}, fields_of(cls)
-            config = getattr(cls, "__pydantic_config__", {} if hasattr(cls, "__pydantic_validator__") else _STRICT)
+            config = _config_of_dataclass(cls)
         self.shapes: dict[str, Shape] = {}
         #: The annotations as strings, and the fields for which this process cannot resolve them.
         self._texts: dict[str, str] = {}
@@ -56,7 +56,8 @@ class Layout:
         self._defaults = {name: field.default for name, field in fields.items()}
         #: The treatment of unknown fields, in pydantic's terms: "allow", "ignore" or "forbid".
         self._extra = config.get("extra") or "ignore"
-        self._has_enum_values = bool(config.get("use_enum_values"))
+        #: True if pydantic stores the value of an enum member in a field, such as ``1``, instead of ``Color.RED``.
+        self._stores_enum_values = bool(config.get("use_enum_values"))
 
     def keeps(self, name: str, claims: Claims | None, remarks: Remarks, *, may_refuse: bool) -> bool:
         """Return true if a received object keeps an attribute that is no field of this class.
@@ -67,17 +68,19 @@ class Layout:
             return True
         text = f"`{self._cls.__name__}` has no field `{name}`"
         # The instances of a dataclass without slots have a `__dict__`, and so can take further attributes.
-        has_dict = not self._is_model and self._cls.__dictoffset__
-        # The application may add an attribute to an instance of a class that is the same on both sides. The claims list
-        # such attributes. Without claims, any attribute counts as added if the class allows that.
-        is_added = bool(has_dict) if claims is None else self._claim_key(name) in claims.get("attributes", ())
-        if may_refuse and self._extra == "forbid" and not is_added:
+        can_store = not self._is_model and bool(self._cls.__dictoffset__)
+        # The attribute is either a field of the sender's class, or the application has added it to this one instance.
+        # The claims list the added ones. Without claims, the guess is that it was added if the class allows that.
+        was_added = can_store if claims is None else self._claim_key(name) in claims.get("attributes", ())
+        if may_refuse and self._extra == "forbid" and not was_added:
             raise ValueError(text)
-        is_kept = is_added and bool(has_dict)
-        # Warn if the value is dropped, or if it is kept on a guess and is not a private attribute.
-        if not is_kept or (claims is None and not name.startswith("_")):
-            remarks.append(f"{text}, so its value {'becomes a plain attribute' if is_kept else 'is dropped'}")
-        return is_kept
+        if not (was_added and can_store):
+            remarks.append(f"{text}, so its value is dropped")
+            return False
+        # The guess may be wrong, unless the name is private.
+        if claims is None and not name.startswith("_"):
+            remarks.append(f"{text}, so its value becomes a plain attribute")
+        return True
 
     def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
         """Return a received field as annotated. Raises :class:`ValueError` for a mismatch that the claims rule out."""
@@ -103,21 +106,28 @@ class Layout:
                 if self._extra != "allow":
                     claims["attributes"] = sorted({*claims.get("attributes", ()), self._claim_key(name)})
             elif type(value) not in self.shapes[name].unchanged and not self._is_as_annotated(name, value):
-                claims.setdefault("unchecked", {})[self._claim_key(name)] = None
+                claims.setdefault("unchecked", {})[self._claim_key(name)] = MISMATCH
             elif name in self._unresolved:
                 claims.setdefault("unchecked", {}).setdefault(self._claim_key(name), self._texts[name])
-            if self._has_enum_values and name in self.shapes:
+            if self._stores_enum_values and name in self.shapes:
+                # The encoder has seen only numbers. Adding their members to `objects` puts the members' names into the
+                # claims, so that the receiver notices if its enum has other numbers.
                 objects.add([*self._members_in(name, value)])
 
-    def places(self, instance: Any) -> Iterator[Place]:
-        """Yield the fields of an instance whose annotations name an enum or a named tuple."""
-        for name, classes in self._positional_classes.items():
+    def positional_fields(self, instance: Any) -> Iterator[AnnotatedValue]:
+        """Yield the fields of an instance whose annotations name an enum or a named tuple.
+
+        Such values are sent by number or by position, so they change their meaning unnoticed if a deployment annotates
+        the field with another class. :mod:`.positions` checks these fields for that.
+        """
+        for name, classes in self._enums_and_named_tuples.items():
             value = getattr(instance, name, None)
-            members = [*self._members_in(name, value)] if self._has_enum_values else []
-            yield Place(self._claim_key(name), classes, [value, members])
+            members = [*self._members_in(name, value)] if self._stores_enum_values else []
+            yield AnnotatedValue(self._claim_key(name), classes, [value, members])
 
     @cached_property
-    def _positional_classes(self) -> dict[str, list[type]]:
+    def _enums_and_named_tuples(self) -> dict[str, list[type]]:
+        """The enums and named tuples in the annotation of each field that has any."""
         return {
             name: classes
             for name, shape in self.shapes.items()
@@ -125,7 +135,7 @@ class Layout:
         }
 
     def _members_in(self, name: str, value: Any) -> Iterator[Enum]:
-        """Yield the members for which the numbers in a field of a model with ``use_enum_values`` may stand."""
+        """Yield the enum members for which the numbers in a field may stand, such as ``Color.RED`` for ``1``."""
         for cls in self.shapes[name].classes:
             for part in parts_of(value) if issubclass(cls, Enum) else ():
                 with suppress(ValueError):
@@ -151,7 +161,7 @@ class Layout:
             return value  # Older code writes `day: date = None`.
         # ``restore`` converts the value, and records in ``notes`` how well it has matched the annotation. A misfit is
         # *doubtful* if it can also arise when both sides have the same code.
-        notes = Notes(has_enum_values=self._has_enum_values, converts_members=True)
+        notes = Notes(has_enum_values=self._stores_enum_values, converts_set_items=True)
         restored = self.shapes[name].restore(value, notes)
         if notes.misfit and notes.is_doubtful and self._is_model:
             restored = self._validated(name, value, notes.mismatched_part)
@@ -165,8 +175,11 @@ class Layout:
         try:
             return models.validated_field(self._cls, name, value)
         except ValueError as error:
-            # An object may have travelled as the registered base of the annotated class.
-            raise (ValueError if type(mismatched_part) in PLAIN else _Doubt)(str(error)) from None
+            if type(mismatched_part) in PLAIN:
+                raise ValueError(str(error)) from None
+            # The object may have matched at the sender: an instance of a subclass arrives as an instance of its base
+            # class if only the base has an encoding, for example from `register_type`.
+            raise _Doubt(str(error)) from None
 
 
 class _Doubt(ValueError):
@@ -185,12 +198,21 @@ def annotated_classes(cls: type) -> list[type]:
     return [it for shape in shapes for it in shape.classes]
 
 
-def places_in(value: Any) -> Iterator[Place]:
-    """Yield the fields that :meth:`Layout.places` selects, for all dataclasses and models in a value."""
+def positional_fields_in(value: Any) -> Iterator[AnnotatedValue]:
+    """Yield the fields that :meth:`Layout.positional_fields` selects, for all dataclasses and models in a value."""
     for part in parts_of(value):
         cls: Any = type(part)
         if cls not in PLAIN and (models.is_model(cls) or dataclasses.is_dataclass(cls)):
-            yield from layout_of(cls).places(part)
+            yield from layout_of(cls).positional_fields(part)
+
+
+def _config_of_dataclass(cls: Any) -> Any:
+    """Return the settings of a dataclass, as a pydantic configuration."""
+    if hasattr(cls, "__pydantic_config__"):
+        return cls.__pydantic_config__
+    # A dataclass of pydantic has pydantic's defaults. A dataclass of the standard library accepts no unknown fields.
+    is_from_pydantic = hasattr(cls, "__pydantic_validator__")
+    return {} if is_from_pydantic else {"extra": "forbid"}
 
 
 def _is_same(restored: Any, value: Any) -> bool:
@@ -204,7 +226,3 @@ def _is_same(restored: Any, value: Any) -> bool:
     if isinstance(value, (list, tuple)):
         return all(map(_is_same, restored, value))
     return (restored == value) is True and not isinstance(value, (set, frozenset))
-
-
-#: The pydantic configuration that corresponds to a dataclass of the standard library: unknown fields are forbidden.
-_STRICT = {"extra": "forbid"}

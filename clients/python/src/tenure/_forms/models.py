@@ -151,11 +151,7 @@ def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[st
     # `model_construct` has run `model_post_init` a second time, after the sender did. This undoes its changes.
     vars(model).update({name: fields[name] for name in cls.model_fields if name in fields})
     for name, field in cls.model_fields.items():
-        # The field's own setting overrides the model's.
-        field_setting = field.validate_default
-        if name not in fields and (
-            cls.model_config.get("validate_default") if field_setting is None else field_setting
-        ):
+        if name not in fields and _validates_default(field, cls.model_config):
             with suppress(ValueError):  # Only a validator of the model may understand the default.
                 vars(model)[name] = validated_field(cls, name, getattr(model, name))
     if model.__pydantic_private__ is not None:
@@ -176,9 +172,8 @@ def default_of(cls: Any, name: str, others: dict[str, Any]) -> Any:
         raise ValueError(f"the field `{name}` of `{cls.__name__}` is missing")
     # From pydantic 2.10 on, a factory may take the other fields.
     data = {"validated_data": others} if getattr(field, "default_factory_takes_validated_data", False) else {}
-    value, own = field.get_default(call_default_factory=True, **data), field.validate_default
-    # The field's own setting for validating its default overrides the setting of the class.
-    if getattr(cls, "__pydantic_config__", {}).get("validate_default") if own is None else own:
+    value = field.get_default(call_default_factory=True, **data)
+    if _validates_default(field, getattr(cls, "__pydantic_config__", {})):
         with suppress(ValueError):  # Only a validator of the class may understand the default.
             return validated_field(cls, name, value)
     return value
@@ -240,6 +235,11 @@ def _declared(cls: Any) -> dict[str, Any]:
     info = getattr(sys.modules.get("pydantic.fields"), "FieldInfo", ())
     defaults = {field.name: field.default for field in dataclasses.fields(cls) if isinstance(field.default, info)}
     return {**defaults, **vars(cls).get("__pydantic_fields__", {})}
+
+
+def _validates_default(field: Any, config: Any) -> bool:
+    """Return true if pydantic validates the default of a field. The field's own setting overrides its class's."""
+    return bool(config.get("validate_default") if field.validate_default is None else field.validate_default)
 
 
 def _mark_as_set(model: Any, names: Iterable[str]) -> None:

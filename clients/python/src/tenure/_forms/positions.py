@@ -9,7 +9,7 @@ The caller uses :func:`claim_positions` when it encodes the arguments, and the r
 ``annotated`` always has the classes that the annotations of the function's parameters name, in this process.
 
 A deployment may also annotate one argument or field with another class, and keep the old class for other uses. So the
-claims say which *place*, an argument or a field, holds which class: see :func:`claim_places` and :func:`check_places`.
+claims say which argument or field holds which class: see :func:`claim_held_classes` and :func:`check_held_classes`.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from .remarks import Remarks
 from .values import Objects, imported_class, is_named_tuple, name_of, parts_of
 
 
-class Place(NamedTuple):
-    """An argument, or a field of an object in an argument."""
+class AnnotatedValue(NamedTuple):
+    """An argument, or a field of an object in an argument, with the classes in its annotation."""
 
     #: The position or the name of the argument, or ``Class.field``.
     key: str
@@ -60,10 +60,10 @@ def check_positions(claims: Claims, annotated: Collection[type], remarks: Remark
         _check_any(_check_tuple, named_tuple, classes, remarks)
 
 
-def claim_places(places: Iterable[Place], claims: Claims) -> None:
-    """Add the places of the classes that :func:`claim_positions` has claimed."""
+def claim_held_classes(values: Iterable[AnnotatedValue], claims: Claims) -> None:
+    """Add to the claims which arguments and fields hold the classes that :func:`claim_positions` has listed."""
     claimed = {*claims.get("enums", ()), *claims.get("tuples", ())}
-    for key, classes, value in places:
+    for key, classes, value in values:
         for cls in (it for it in classes if name_of(it) in claimed):
             if parts := [part for part in parts_of(value) if isinstance(part, cls)]:
                 held = claims.setdefault("places", {}).setdefault(key, {})
@@ -71,13 +71,13 @@ def claim_places(places: Iterable[Place], claims: Claims) -> None:
                 held[name_of(cls)] = sorted({*held.get(name_of(cls), ()), *members})
 
 
-def check_places(places: Iterable[Place], claims: Claims, remarks: Remarks) -> None:
-    """Raise :class:`ValueError` if a place is annotated with another class, in which its value means something else."""
+def check_held_classes(values: Iterable[AnnotatedValue], claims: Claims, remarks: Remarks) -> None:
+    """Raise :class:`ValueError` if a value is annotated with another class here, in which it means something else."""
     enums, tuples = claims.get("enums", {}), claims.get("tuples", {})
-    for key, classes, _ in places:
+    for key, classes, _ in values:
         held = claims.get("places", {}).get(key, {})
-        # `held` has the classes that the caller has sent at this place. Each one that our annotation does not name is
-        # compared with the classes that the annotation names instead.
+        # `held` has the classes that the caller has sent in this argument or field. Each one that our annotation does
+        # not name is compared with the classes that the annotation names instead.
         for name in sorted(held.keys() - {*map(name_of, classes)}):
             others = [cls for cls in classes if name_of(cls) not in held]
             if name in enums:
@@ -166,7 +166,7 @@ def _check_enum(claim: EnumClaim, cls: Any) -> Remarks:
 
 def _check_tuple(claim: TupleClaim, cls: Any) -> Remarks:
     sent, own = claim["fields"], cls._fields
-    if any(name in own and own.index(name) != place for place, name in enumerate(sent)):
+    if any(name in own and own.index(name) != index for index, name in enumerate(sent)):
         raise ValueError(
             f"`{cls.__name__}` has the fields ({', '.join(own)}), but the caller's has ({', '.join(sent)})"
         )

@@ -31,9 +31,9 @@ class Notes:
     #: A description of the first part whose type the receiver cannot restore. Only a sender looks for it.
     loss: str | None = None
     #: True if the receiver would take the plain JSON for another member of a union. Only a sender looks for that.
-    is_ambiguous = False
+    needs_type_tags = False
     #: True if a member of a set does not have exactly the annotated type. Only a sender looks for that.
-    has_inexact_members = False
+    has_mistyped_set_items = False
     #: The number of parts that do not have exactly the annotated type. A union chooses the member with the lowest
     #: distance.
     distance = 0
@@ -44,7 +44,7 @@ class Notes:
         is_sending: bool = False,
         converts: bool = True,
         has_enum_values: bool = False,
-        converts_members: bool = False,
+        converts_set_items: bool = False,
     ) -> None:
         #: True if the value has yet to become JSON.
         self.is_sending = is_sending
@@ -53,7 +53,7 @@ class Notes:
         #: True if the values of enums stand for their members, as in a model with ``use_enum_values``.
         self.has_enum_values = has_enum_values
         #: True if the members of a set get their annotated type, although they have travelled with their own.
-        self.converts_members = converts_members
+        self.converts_set_items = converts_set_items
 
     def fresh(self, *, is_sending: bool | None = None) -> Notes:
         """Return empty notes, by default with the same mode."""
@@ -62,7 +62,7 @@ class Notes:
             is_sending=is_sending,
             converts=self.converts,
             has_enum_values=self.has_enum_values,
-            converts_members=self.converts_members,
+            converts_set_items=self.converts_set_items,
         )
 
     def add(self, other: Notes) -> None:
@@ -71,8 +71,8 @@ class Notes:
             self.misfit, self.mismatched_part = other.misfit, other.mismatched_part
         self.is_doubtful |= other.is_doubtful
         self.loss = self.loss or other.loss
-        self.is_ambiguous |= other.is_ambiguous
-        self.has_inexact_members |= other.has_inexact_members
+        self.needs_type_tags |= other.needs_type_tags
+        self.has_mistyped_set_items |= other.has_mistyped_set_items
         self.distance += other.distance
 
     def reject(self, value: Any, name: str, *, is_doubtful: bool = False) -> Any:
@@ -189,7 +189,7 @@ class OneOf(Shape):
         notes.add(found)
         # The sender checks that the receiver, which sees only the JSON, will choose the same member.
         if notes.is_sending and not found.misfit and member is not self._received_as(value, notes):
-            notes.is_ambiguous = True
+            notes.needs_type_tags = True
         return restored
 
     def _closest(self, value: Any, notes: Notes) -> tuple[Shape, Any, Notes]:

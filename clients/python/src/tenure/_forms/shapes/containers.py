@@ -68,10 +68,10 @@ class Homogeneous(Container):
         if plain_type(value) not in (set, frozenset) or not isinstance(value, self._cls):
             return super().restore(value, notes)
         # A set travels with the types of its members. So the sender only notes whether they match the annotation, and
-        # the receiver converts them only if `converts_members` asks for it.
+        # the receiver converts them only if `converts_set_items` asks for it.
         if notes.is_sending:
-            notes.has_inexact_members |= not self._are_exact([*value], notes)
-        if notes.is_sending or not notes.converts_members:
+            notes.has_mistyped_set_items |= not self._are_exact([*value], notes)
+        if notes.is_sending or not notes.converts_set_items:
             return super().restore(value, notes)
         items = _each(self._item, [*value], part_notes := notes.fresh())
         notes.add(part_notes)
@@ -79,7 +79,7 @@ class Homogeneous(Container):
 
     def _are_exact(self, members: list[Any], notes: Notes) -> bool:
         """Return true if a receiver that converts the members of a set would leave these as they are."""
-        part_notes = Notes(converts=notes.converts, converts_members=True)
+        part_notes = Notes(converts=notes.converts, converts_set_items=True)
         try:
             _each(self._item, members, part_notes)
         except ValueError:
@@ -180,7 +180,7 @@ class Dictionary(Container):
         # JSON has only string keys. With the union `int | str`, the key `1` would arrive as the string `"1"`.
         if notes.is_sending and not part_notes.misfit and isinstance(self._key, OneOf):
             received = (self._restore_key(key_text(key), part_notes.fresh()) for key in keys)
-            part_notes.is_ambiguous = any(type(it) is not type(key) for it, key in zip(received, restored))
+            part_notes.needs_type_tags = any(type(it) is not type(key) for it, key in zip(received, restored))
         notes.add(part_notes)
         return keys if part_notes.misfit else restored
 
