@@ -90,10 +90,10 @@ impl Seal {
     pub fn new(keyring: Arc<Keyring>, sender: u64) -> Self {
         let mut process = [0; 8];
         aws_lc_rs::rand::fill(&mut process).expect("the operating system has random numbers");
-        Self::of(keyring, sender, u64::from_be_bytes(process))
+        Self::for_process(keyring, sender, u64::from_be_bytes(process))
     }
 
-    fn of(keyring: Arc<Keyring>, sender: u64, process: u64) -> Self {
+    fn for_process(keyring: Arc<Keyring>, sender: u64, process: u64) -> Self {
         let keys = keyring.keys();
         let mut head = [0; HEADER_BYTES - 8];
         head[..3].copy_from_slice(&MAGIC);
@@ -260,7 +260,7 @@ mod tests {
         let photos = keyring("photos", path.clone());
         assert_eq!(photos.keys().ids(), ["cd4976e3"]);
         assert_eq!(keyring("videos", path).keys().ids(), ["4a36b73a"], "the name of the cluster counts");
-        let sealed = Seal::of(photos, 7, 9).seal(b"hello");
+        let sealed = Seal::for_process(photos, 7, 9).seal(b"hello");
         let hex: String = sealed.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,

@@ -258,7 +258,7 @@ impl State {
             }
             Operation::Job(job, action) => {
                 let tokens = (self.version >= Version::V9).then_some(&self.tokens);
-                let allowance = Allowance { tokens, of_job: ceilings.of(&job.name, &self.tasks), ..allowance };
+                let allowance = Allowance { tokens, of_job: ceilings.ceiling_of(&job.name, &self.tasks), ..allowance };
                 self.tasks.change_job(job, action, allowance, step)
             }
             Operation::Replay(replay) => self.tasks.replay(replay, allowance, step).map(Answer::Replayed),

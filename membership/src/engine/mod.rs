@@ -374,7 +374,7 @@ impl Engine {
                 DueTimer::Foca(timer) => self.pass_on(now, timer, effects),
                 DueTimer::Suspicion { timer, held } => self.on_suspicion_over(now, timer, held, effects),
                 DueTimer::Recheck { name, left } => self.recheck(now, name, left, effects),
-                DueTimer::Doubt { name, tries } => self.on_doubt_over(now, name, tries, effects),
+                DueTimer::RenewalCheck { name, tries } => self.on_renewal_check(now, name, tries, effects),
             }
             if self.phase != EnginePhase::Running {
                 return;

@@ -15,7 +15,7 @@
 //!
 //! * `accuse` starts the repeated probes of `recheck`. When foca's timer for the suspicion expires, `on_suspicion_over`
 //!   drops the suspicion, delays it, or hands the timer to foca (`pass_on`), which declares the member down.
-//! * `doubt` tells the member about the report. `on_doubt_over` declares it down if it has stayed silent.
+//! * `doubt` tells the member about the report. `on_renewal_check` declares it down if it has stayed silent.
 //!
 //! A parameter `name` is the identity of a member. `hears_others` implements the contact rule below.
 //!
@@ -115,23 +115,23 @@ impl Engine {
         }
         // The value says if the member was heard since it was told. `mark_heard` sets it.
         self.doubted.insert(name.node, false);
-        self.timers.set(now + self.doubt_time(), DueTimer::Doubt { name, tries: 1 });
+        self.timers.set(now + self.time_to_renew(), DueTimer::RenewalCheck { name, tries: 1 });
         self.send_message(name.addr, &Message::SeenDown { name }, effects);
     }
 
     /// Checks a member that was told that its identity is down. By now it should have renewed the identity or be
     /// silent.
-    pub(super) fn on_doubt_over(&mut self, now: Nanos, name: Identity, tries: u32, effects: &mut GossipEffects) {
+    pub(super) fn on_renewal_check(&mut self, now: Nanos, name: Identity, tries: u32, effects: &mut GossipEffects) {
         let Some(&was_heard) = self.doubted.get(&name.node).filter(|_| self.is_present(&name)) else { return };
-        if was_heard && tries >= DOUBT_TRIES {
+        if was_heard && tries >= RENEWAL_CHECKS_MAX {
             // The member is alive but did not get the message. The next push-pull repeats the report.
             self.doubted.remove(&name.node);
         } else if was_heard {
             self.doubted.insert(name.node, false);
-            self.timers.set(now + self.doubt_time() / 2, DueTimer::Doubt { name, tries: tries + 1 });
+            self.timers.set(now + self.time_to_renew() / 2, DueTimer::RenewalCheck { name, tries: tries + 1 });
             self.send_message(name.addr, &Message::SeenDown { name }, effects);
-        } else if tries < DOUBT_TRIES && !self.hears_others(now, &name) {
-            self.timers.set(now + self.doubt_time(), DueTimer::Doubt { name, tries: tries + 1 });
+        } else if tries < RENEWAL_CHECKS_MAX && !self.hears_others(now, &name) {
+            self.timers.set(now + self.time_to_renew(), DueTimer::RenewalCheck { name, tries: tries + 1 });
         } else {
             self.declare_down(name);
             self.process_foca_changes(now, effects);
@@ -140,7 +140,7 @@ impl Engine {
 
     /// Returns the time for a member to renew its identity. It answers directly and not by gossip, so the time grows
     /// little with the size of the cluster.
-    fn doubt_time(&self) -> Duration {
+    fn time_to_renew(&self) -> Duration {
         self.timing.suspicion * self.scale().min(2)
     }
 
@@ -152,7 +152,7 @@ impl Engine {
 
     /// Returns true if this node is not slow, and has recently heard enough members other than the suspected one.
     fn hears_others(&self, now: Nanos, suspect: &Identity) -> bool {
-        let recent = self.contacts.iter().filter(|(_, at)| now.since(*at) <= self.doubt_time());
+        let recent = self.contacts.iter().filter(|(_, at)| now.since(*at) <= self.time_to_renew());
         let heard = recent
             .filter(|(node, _)| *node != suspect.node && self.peers.get(*node).is_some_and(MemberRecord::is_active));
         let others = self.peers.active().len().saturating_sub(1);
@@ -169,5 +169,5 @@ const CONTACTS: usize = 3;
 /// Number of times that the end of a suspicion is delayed, each time by a quarter of the suspicion time.
 const DELAYS_MAX: u32 = 12;
 
-/// Number of times that a member is told that its identity is down.
-const DOUBT_TRIES: u32 = 3;
+/// Maximum number of checks of a member that was told that its identity is down.
+const RENEWAL_CHECKS_MAX: u32 = 3;

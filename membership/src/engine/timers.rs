@@ -40,7 +40,7 @@ pub(crate) enum DueTimer {
     },
     /// Another node reported this identity as down, and the member was told. By now it should have renewed its
     /// identity.
-    Doubt {
+    RenewalCheck {
         /// The identity.
         name: Identity,
         /// The number of this check, counted from one.

@@ -112,7 +112,7 @@ pub(super) struct FaultRecord {
 
 impl Faults {
     /// Returns the faults of a task's work. There are almost never any.
-    pub(super) fn of(&self, requirements: &Requirements) -> Option<&WorkFaults> {
+    pub(super) fn for_work(&self, requirements: &Requirements) -> Option<&WorkFaults> {
         self.find(requirements).map(|(_, faults)| faults)
     }
 

@@ -226,7 +226,7 @@ impl<'a> PlacementOrder<'a> {
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
             // A lower bound is enough here, because `next_by_priority` computes the real share rank.
-            let share_rank = [(0, 0), (0, turns.of(ShareLevel::Tenant, requirements))];
+            let share_rank = [(0, 0), (0, turns.last_turn(ShareLevel::Tenant, requirements))];
             self.heads.push(Reverse(((head.0, share_rank, head.2), self.queues.len())));
         }
         self.queues.push(ClassQueue { class, tasks, rest: None, comparisons_left: COMPARISONS_MAX, search });
@@ -296,8 +296,8 @@ impl<'a> PlacementOrder<'a> {
                 continue;
             }
             let rank_at = |level: ShareLevel| {
-                let share = if self.has_rivals { shares.of(level, class.requirements) } else { 0 };
-                (share, turns.of(level, class.requirements))
+                let share = if self.has_rivals { shares.share_of(level, class.requirements) } else { 0 };
+                (share, turns.last_turn(level, class.requirements))
             };
             // With a single submitter, ignore its turns: each grant would otherwise outdate the share ranks of all its
             // tenants.

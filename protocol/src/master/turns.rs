@@ -62,7 +62,7 @@ impl FairTurns {
     }
 
     /// Returns the last turn of the submitter or of the tenant of such a task. The lowest turn goes first.
-    pub(super) fn of(&self, level: ShareLevel, requirements: &Requirements) -> u64 {
+    pub(super) fn last_turn(&self, level: ShareLevel, requirements: &Requirements) -> u64 {
         find(&self.submitters, &requirements.submitter).map_or(0, |turns| match level {
             ShareLevel::Submitter => turns.last,
             ShareLevel::Tenant => find(&turns.tenants, &requirements.tenant).copied().unwrap_or(0),
@@ -71,7 +71,7 @@ impl FairTurns {
 
     /// Records that such a task was placed.
     pub(super) fn take(&mut self, requirements @ Requirements { submitter, tenant, .. }: &Requirements) {
-        let earlier = self.of(ShareLevel::Tenant, requirements);
+        let earlier = self.last_turn(ShareLevel::Tenant, requirements);
         let names = self.order.remove(&earlier).unwrap_or_else(|| (submitter.clone(), tenant.clone()));
         if self.order.len() >= TENANTS_MAX {
             self.forget_first();
@@ -136,8 +136,8 @@ mod tests {
         }
         turns.take(&task("0"));
         turns.take(&task("new"));
-        let turn = |tenant| turns.of(ShareLevel::Tenant, &task(tenant));
-        assert_eq!((turns.of(ShareLevel::Submitter, &first), turn("1"), turn("2")), (0, 0, 4));
+        let turn = |tenant| turns.last_turn(ShareLevel::Tenant, &task(tenant));
+        assert_eq!((turns.last_turn(ShareLevel::Submitter, &first), turn("1"), turn("2")), (0, 0, 4));
         assert!(turn("0") < turn("new"));
         assert_eq!((turns.submitters.len(), turns.submitters[""].tenants.len()), (1, TENANTS_MAX));
         assert_eq!(turns.order.len(), TENANTS_MAX);

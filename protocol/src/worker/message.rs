@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * A message about an attempt names its fence, because the log judges by the fence alone (F13).
+//! * A message about an attempt names its fence, because the log judges by the fence alone (F13 in
+//!   `docs/internals/rules.md`).
 //! * Times in messages are read from the worker's clock. The master sends them back unchanged.
 
 use std::time::Duration;

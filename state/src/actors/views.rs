@@ -47,10 +47,11 @@ impl State {
     #[doc(hidden)]
     pub fn actor_kinds(&self, range: &SetRange) -> Vec<ActorKindView> {
         let (sets, counts) = (self.rights.shards.sets(), &self.actors.counts);
-        let hosted = range.of(sets).map(|(kind, _)| kind);
+        let hosted = range.entries_in(sets).map(|(kind, _)| kind);
         // The node of a singleton that does not start is no member between its tries.
-        let failing = range.of(&self.actors.failed_starts).map(|(kind, _)| kind);
-        let kinds: BTreeSet<_> = hosted.chain(failing).chain(range.of(counts).map(|(kind, _)| kind)).collect_tree();
+        let failing = range.entries_in(&self.actors.failed_starts).map(|(kind, _)| kind);
+        let kinds: BTreeSet<_> =
+            hosted.chain(failing).chain(range.entries_in(counts).map(|(kind, _)| kind)).collect_tree();
         let view = |kind: &SetId| ActorKindView {
             name: kind.name.clone(),
             hosts: sets.get(kind).map_or(0, |set| set.members.len() as u32),

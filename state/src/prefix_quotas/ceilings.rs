@@ -39,7 +39,7 @@ impl<'a> Ceilings<'a> {
     pub(crate) const NONE: Self = Self(None);
 
     /// Returns the ceiling of a name. `changed_part` is the part of the state that the request changes.
-    pub(crate) fn of(self, name: &str, changed_part: &dyn Charged) -> Option<Ceiling<'a>> {
+    pub(crate) fn ceiling_of(self, name: &str, changed_part: &dyn Charged) -> Option<Ceiling<'a>> {
         let UsageByOtherParts(others) = self.0?;
         let index = others.quotas.index_of(name)?;
         let ceiling = others.at(index);
@@ -61,7 +61,7 @@ impl<'a> Ceilings<'a> {
             }
         }
         sums.into_iter()
-            .try_for_each(|(prefix, bytes)| self.of(prefix, changed_part).expect("it has a quota").check(bytes))
+            .try_for_each(|(prefix, bytes)| self.ceiling_of(prefix, changed_part).expect("it has a quota").check(bytes))
     }
 }
 

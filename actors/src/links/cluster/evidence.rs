@@ -51,7 +51,7 @@ impl Suspects {
         self.0.insert(peer.node, peer);
     }
 
-    pub(super) fn of(&self, node: NodeId) -> Option<Peer> {
+    pub(super) fn get(&self, node: NodeId) -> Option<Peer> {
         self.0.get(&node).copied()
     }
 
@@ -97,7 +97,7 @@ pub(super) fn ask_for_a_while(shared: Arc<SharedLinkState>, peer: Peer) {
     shared.clone().spawn(async move {
         // The kernel closes the sockets of a killed process one by one, so the first attempt may come too early.
         for pause_ms in PAUSES_MS {
-            if shared.table.link(peer.node).is_some() || shared.suspects.lock().of(peer.node) != Some(peer) {
+            if shared.table.link(peer.node).is_some() || shared.suspects.lock().get(peer.node) != Some(peer) {
                 return;
             }
             if ask(peer.addr).await == DialEvidence::Refused {

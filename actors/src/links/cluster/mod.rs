@@ -317,7 +317,7 @@ impl Links for ClusterLinks {
     }
 
     fn probe(&self, node: NodeId) {
-        let suspect = self.shared.suspects.lock().of(node);
+        let suspect = self.shared.suspects.lock().get(node);
         if let Some(peer) = suspect {
             evidence::ask_for_a_while(self.shared.clone(), peer);
         }

@@ -252,7 +252,7 @@ async fn a_client_is_linked_and_never_suspected() {
     up(&mut inbox_client).await;
     client.shutdown().await;
     assert_eq!(down(&mut inbox_a).await.1, Closed::ByPeer);
-    assert!(a.shared.suspects.lock().of(NodeId(9)).is_none());
+    assert!(a.shared.suspects.lock().get(NodeId(9)).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,5 @@
 //! The hand-over: a node that is drained, removed or stopped gives each needed file to a staying voter or to the store,
-//! durably and in any size (O3).
+//! durably and in any size (O3 in `docs/internals/rules.md`).
 //!
 //! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
 //! node, or the output store, that has a second copy. The stages in `HandOverStage` run in their order, except that the

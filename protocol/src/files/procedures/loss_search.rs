@@ -18,7 +18,8 @@
 //! # Invariants
 //!
 //! * A suspect is reported only after a check of its own, and only until its output is found or is not needed any more.
-//! * A node that is cut off confirms no suspect, because the check begins with a linearizable read (O9).
+//! * A node that is cut off confirms no suspect, because the check begins with a linearizable read (O9 in
+//!   `docs/internals/rules.md`).
 //! * A node whose store is failing confirms no suspect, because the store may have the output (O9).
 //! * A suspect is not confirmed if the lookup of its output in the store has failed or timed out. A node that has no
 //!   store relies on the lookups of the other nodes (O9).

@@ -6,7 +6,8 @@
 //! # Invariants
 //!
 //! * A file counts as stored only when another voter, if there is one, has seen it in the store. The upload alone
-//!   proves nothing: if the shared directory is not mounted, the write succeeds on the local disk (O4).
+//!   proves nothing: if the shared directory is not mounted, the write succeeds on the local disk (O4 in
+//!   `docs/internals/rules.md`).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2).
+//! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2 in
+//! `docs/internals/rules.md`).
 //!
 //! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
 //! node, or the output store, that has a second copy. A file without a partner has a scheduled *retry*. A repair first

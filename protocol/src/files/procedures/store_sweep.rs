@@ -5,7 +5,7 @@
 //!
 //! * An object is deleted only after a linearizable read has not found its task or upload. The record is created before
 //!   the object, so a missing record has been removed. A node that is behind or cut off gets no response to that read,
-//!   and deletes nothing (O5).
+//!   and deletes nothing (O5 in `docs/internals/rules.md`).
 
 use std::time::Duration;
 

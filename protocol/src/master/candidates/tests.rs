@@ -123,7 +123,7 @@ impl Walk<'_> {
             {
                 continue;
             }
-            let fault = faults.of(class.requirements).and_then(|it| it.places.get(&node.into()));
+            let fault = faults.for_work(class.requirements).and_then(|it| it.places.get(&node.into()));
             let suspicion = (fault.is_some(), class.avoids.contains(&node.into()));
             best = best.min(suspicion);
             let load = worker.ledger.load() + self.taken.iter().filter(|&&other| other == node).count();

@@ -85,7 +85,7 @@ impl<'a> Blame<'a> {
         Self {
             class,
             cluster,
-            faults: cluster.faults.of(class.requirements),
+            faults: cluster.faults.for_work(class.requirements),
             best: Suspicion::default(),
             running: None,
         }

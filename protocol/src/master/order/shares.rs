@@ -81,7 +81,7 @@ impl<'a> FairShares<'a> {
     }
 
     /// Returns the share of the submitter or of the tenant of such a task.
-    pub(super) fn of(&self, level: ShareLevel, requirements: &Requirements) -> ShareFraction {
+    pub(super) fn share_of(&self, level: ShareLevel, requirements: &Requirements) -> ShareFraction {
         self.fraction(&self.held(level, requirements), requirements)
     }
 
@@ -96,7 +96,9 @@ impl<'a> FairShares<'a> {
             self.fraction(&held, requirements)
         };
         let is_running = self.sums().any(|sums| sums.counts_with_resources.contains_key(requirements));
-        (is_running && self.of(level, requirements) > 0 && share_after_start(requirements) > share_after_start(rival))
+        (is_running
+            && self.share_of(level, requirements) > 0
+            && share_after_start(requirements) > share_after_start(rival))
             || is_on(Bug::YieldsToAllTenants)
     }
 

@@ -206,7 +206,7 @@ impl Shards {
 
     /// Returns a page of sets, as they are shown in a list.
     pub(crate) fn lines(&self, range: &SetRange) -> Vec<SetLine> {
-        range.of(&self.sets).map(|(id, set)| line(id, set)).collect()
+        range.entries_in(&self.sets).map(|(id, set)| line(id, set)).collect()
     }
 
     /// Returns all sets.

@@ -287,7 +287,7 @@ impl SetRange {
     }
 
     /// Returns the entries of a map that are on this page.
-    pub(crate) fn of<'a, V: Clone>(
+    pub(crate) fn entries_in<'a, V: Clone>(
         &'a self,
         map: &'a imbl::OrdMap<SetId, V>,
     ) -> impl Iterator<Item = (&'a SetId, &'a V)> {

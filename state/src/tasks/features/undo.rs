@@ -75,7 +75,7 @@ impl Undo {
 
     /// Returns the size of the records of one task, in bytes.
     pub(in crate::tasks) fn attached_bytes(&self, task: TaskId) -> u64 {
-        self.of(task).map(|(_, undo)| weight(undo)).sum()
+        self.records_of(task).map(|(_, undo)| weight(undo)).sum()
     }
 
     /// Returns the hash of all records and pairs. It is zero if there are none, as in builds that know no undo records.
@@ -99,7 +99,7 @@ impl Undo {
     }
 
     pub(in crate::tasks) fn has_records(&self, task: TaskId) -> bool {
-        self.of(task).next().is_some()
+        self.records_of(task).next().is_some()
     }
 
     /// Returns the original task of each undo record whose undo task would have this delivery guarantee.
@@ -128,13 +128,13 @@ impl Undo {
     }
 
     /// Returns the records of a task, in the order of their numbers.
-    fn of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (u32, &Arc<TaskDefinition>)> {
+    fn records_of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (u32, &Arc<TaskDefinition>)> {
         self.records.range((task, 0)..=(task, u32::MAX)).map(|(&(_, number), undo)| (number, undo))
     }
 
     /// Returns the number of the next record of a task.
     fn next_number(&self, task: TaskId) -> u32 {
-        self.of(task).next_back().map_or(0, |(last, _)| last + 1)
+        self.records_of(task).next_back().map_or(0, |(last, _)| last + 1)
     }
 
     fn push(&mut self, task: TaskId, undo: Arc<TaskDefinition>) {
@@ -150,7 +150,7 @@ impl Undo {
             return None;
         }
         let is_first = is_on(Bug::UndoesForwards);
-        let (number, _) = if is_first { self.of(task).next() } else { self.of(task).next_back() }?;
+        let (number, _) = if is_first { self.records_of(task).next() } else { self.records_of(task).next_back() }?;
         let undo = self.records.remove(&(task, number))?;
         self.bytes -= weight(&undo);
         self.digest.remove(undo_digest(task, number, &undo));
@@ -189,7 +189,7 @@ impl Tasks {
             return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
         }
         self.check_undo_of(id, undo)?;
-        if self.undo.of(id).any(|(_, known)| is_same_undo(known, undo)) {
+        if self.undo.records_of(id).any(|(_, known)| is_same_undo(known, undo)) {
             return Ok(Answer::Ok);
         }
         if self.undo.next_number(id) >= MAX_UNDO {

@@ -45,14 +45,14 @@ impl Totals {
 impl Counts {
     /// Applies `change` to every count that includes a record in this state.
     pub(super) fn change(&mut self, state: &TaskState, change: fn(&mut u64)) {
-        change(self.of(state));
+        change(self.count_mut(state));
         if matches!(state, TaskState::Cancelled { .. }) {
             change(&mut self.cancelled);
         }
     }
 
     /// Returns the count of the records in this state.
-    fn of(&mut self, state: &TaskState) -> &mut u64 {
+    fn count_mut(&mut self, state: &TaskState) -> &mut u64 {
         match state {
             TaskState::Pending { .. } => &mut self.pending,
             TaskState::Assigned { .. } => &mut self.assigned,
@@ -75,7 +75,7 @@ pub(in crate::tasks) struct LiveCounts {
 
 impl LiveCounts {
     /// Returns the count of the tasks in this stage. Ended tasks are not counted.
-    fn of(&mut self, stage: TaskStage) -> Option<&mut u64> {
+    fn count_mut(&mut self, stage: TaskStage) -> Option<&mut u64> {
         match stage {
             TaskStage::Pending => Some(&mut self.pending),
             TaskStage::Assigned => Some(&mut self.assigned),
@@ -89,10 +89,10 @@ impl KindCounts {
     pub(super) fn change(&mut self, kind: &str, before: Option<TaskStage>, after: TaskStage) {
         let known = self.0.get_mut(kind);
         let mut counts = known.as_deref().copied().unwrap_or_default();
-        if let Some(count) = before.and_then(|before| counts.of(before)) {
+        if let Some(count) = before.and_then(|before| counts.count_mut(before)) {
             *count -= 1;
         }
-        if let Some(count) = counts.of(after) {
+        if let Some(count) = counts.count_mut(after) {
             *count += 1;
         }
         if counts == LiveCounts::default() {

@@ -182,8 +182,10 @@ impl Tasks {
         // The children of a step are stored as the members of a job, so `parent` and `roots` ask `self.jobs`. Only the
         // last three conditions decode a record.
         let is_wanted = |id: TaskId, stored: &StoredTask| {
-            job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
-                && jobs_of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
+            job.as_deref().is_none_or(|name| self.jobs.job_of(id).is_some_and(|own| self.jobs.name(own) == name))
+                && jobs_of_parent
+                    .as_ref()
+                    .is_none_or(|jobs| self.jobs.job_of(id).is_some_and(|own| jobs.contains(&own)))
                 && (!*roots || self.jobs.parent_of(id).is_none())
                 && (!*held || self.in_doubt.is_held(id))
                 && schedule.as_deref().is_none_or(|name| stored.record().schedule() == Some(name))

@@ -63,7 +63,7 @@ pub(super) async fn run(
                 store(cluster, std::mem::take(&mut batch), source.zxid).await?;
                 bytes = 0;
             }
-            let key = imported_key(znode, data.as_deref(), &stat, kinds.of(&znode.key, stat.czxid));
+            let key = imported_key(znode, data.as_deref(), &stat, kinds.kind_of(&znode.key, stat.czxid));
             copied.count(len, key.container, key.idle_ms.is_some());
             batch.push(key);
             bytes += size;

@@ -59,7 +59,7 @@ pub(super) fn read(directories: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
 impl ZnodeKinds {
     /// Returns the kind of the znode at `key` that the transaction `czxid` has created, or `None` if it is neither
     /// kind.
-    pub(super) fn of(&self, key: &str, czxid: i64) -> Option<ZnodeKind> {
+    pub(super) fn kind_of(&self, key: &str, czxid: i64) -> Option<ZnodeKind> {
         self.0.get(&format!("/{key}")).filter(|(created, _)| *created == czxid).map(|(_, kind)| *kind)
     }
 
@@ -217,9 +217,9 @@ mod tests {
         let log = [&b"ZKLG"[..], &[0; 20], &(record.len() as i32).to_be_bytes(), &record, b"B", &[0; 13]].concat();
         let mut kinds = ZnodeKinds::default();
         kinds.read_snapshot(FieldReader(&snapshot[..])).unwrap();
-        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [Some(ZnodeKind::Container), None]);
+        assert_eq!([7, 9].map(|czxid| kinds.kind_of("locks", czxid)), [Some(ZnodeKind::Container), None]);
         kinds.read_log(FieldReader(&log[..])).unwrap();
-        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [None, Some(ZnodeKind::Container)]);
+        assert_eq!([7, 9].map(|czxid| kinds.kind_of("locks", czxid)), [None, Some(ZnodeKind::Container)]);
 
         let mut random = SmallRng::seed_from_u64(1);
         for mut file in [snapshot, log].into_iter().cycle().take(2_000) {

@@ -144,7 +144,7 @@ impl Jobs {
     }
 
     /// Returns the job whose member this task is.
-    pub(in crate::tasks) fn of(&self, task: TaskId) -> Option<JobId> {
+    pub(in crate::tasks) fn job_of(&self, task: TaskId) -> Option<JobId> {
         self.by_task.get(&task).map(|((id, _), _)| *id)
     }
 
@@ -167,7 +167,7 @@ impl Jobs {
     /// Returns true if the task's job lets no further member start: it has reached its concurrency limit, is paused or
     /// stopped, or waits for another job.
     pub(in crate::tasks) fn holds_back(&self, task: TaskId) -> bool {
-        self.of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
+        self.job_of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
     }
 
     /// Returns the concurrency limit of the task's job, if the task is pending and the job has reached that limit.
@@ -191,7 +191,7 @@ impl Jobs {
 
     /// Returns the priority of the task's job, if that has one.
     pub(in crate::tasks) fn priority_for(&self, task: TaskId) -> Option<i32> {
-        self.records[&self.of(task)?].settings.priority
+        self.records[&self.job_of(task)?].settings.priority
     }
 
     /// Returns the number of further members that may start, for each job that restricts it. The copy is cheap.

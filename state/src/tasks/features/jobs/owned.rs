@@ -69,7 +69,7 @@ impl Jobs {
 
     /// Returns the parent of a task that is the child of a step.
     pub(in crate::tasks) fn parent_of(&self, task: TaskId) -> Option<TaskId> {
-        self.owner(self.of(task)?)
+        self.owner(self.job_of(task)?)
     }
 
     /// Returns the current tasks of the members of a job.

@@ -161,7 +161,7 @@ impl Tasks {
         }
         // Then climb from each task with a failed undo through the jobs of its ancestors, until one is in that map.
         for (by, (descendant, name)) in self.workflows.failed_undos.iter().rev().take(VISITED_MAX) {
-            let jobs = successors(self.jobs.of(*descendant), |job| self.jobs.of(self.jobs.owner(*job)?));
+            let jobs = successors(self.jobs.job_of(*descendant), |job| self.jobs.job_of(self.jobs.owner(*job)?));
             let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| step_of_job.get(&job).copied()) else {
                 continue;
             };

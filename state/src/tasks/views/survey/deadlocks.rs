@@ -129,7 +129,7 @@ impl Tasks {
         // finish eventually, so they cause no deadlock.
         let mut holders = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
         for task in self.reports.waiters().take(EDGES_MAX) {
-            let held = self.permits.names_of(task).map(Vertex::Limit).chain(self.jobs.of(task).map(Vertex::Job));
+            let held = self.permits.names_of(task).map(Vertex::Limit).chain(self.jobs.job_of(task).map(Vertex::Job));
             held.for_each(|held| holders.entry(held).or_default().push(Vertex::Task(task)));
             to_visit.push(Vertex::Task(task));
         }
@@ -180,7 +180,7 @@ impl Tasks {
             .chain(self.jobs.awaited_tasks(task))
             .map(Vertex::Task);
         // The task's job is an obstacle only if it has reached its limit.
-        let job = self.jobs.reached_limit(task).and(self.jobs.of(task)).map(Vertex::Job);
+        let job = self.jobs.reached_limit(task).and(self.jobs.job_of(task)).map(Vertex::Job);
         tasks.chain(self.permits.obstacles(task)).chain(job).collect()
     }
 

@@ -67,7 +67,7 @@ impl LineFiles {
 
     /// Reads the files of a line. Returns the paths to send and their description for the task's input, or the reason
     /// why the line cannot run.
-    pub(super) fn of(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<SentPath>, CommandFiles), String> {
+    pub(super) fn read_for_line(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<SentPath>, CommandFiles), String> {
         let mut sent = self.shared.paths.clone();
         for Word(path) in self.per_line.command(line, cells)? {
             // The command names the file by this path, so the file must arrive under it.

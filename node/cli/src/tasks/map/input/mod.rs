@@ -198,7 +198,7 @@ impl Input {
 impl InputItem {
     fn new(InputRow { line, cells }: InputRow, payloads: &PayloadFormat) -> Self {
         let InputLine { number, text, refusal } = line;
-        match refusal.map_or_else(|| payloads.of(number, &cells), Err) {
+        match refusal.map_or_else(|| payloads.for_line(number, &cells), Err) {
             Ok((payload, sent)) => Self { number, text, refusal: None, payload, sent },
             Err(why) => Self { number, text, refusal: Some(why), ..Self::default() },
         }

@@ -34,7 +34,7 @@ impl PayloadFormat {
 
     /// Returns the task input for the cells of a line, and the files that the line sends. The error is the reason why
     /// the line cannot run.
-    pub(super) fn of(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<SentPath>), String> {
+    pub(super) fn for_line(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<SentPath>), String> {
         let (json, sent) = match self {
             Self::Command { template, exec, files } => {
                 let ExecPayload { folder, real_folder, env, short_result, .. } = &**exec;
@@ -51,7 +51,7 @@ impl PayloadFormat {
                 if *short_result {
                     exec["short_result"] = Value::Bool(true);
                 }
-                let (sent, files) = files.of(line, cells)?;
+                let (sent, files) = files.read_for_line(line, cells)?;
                 files.add_to_json(&mut exec);
                 (exec, sent)
             }
