@@ -418,3 +418,21 @@ async def fail_beside_sleep(case: str) -> None:
             raise tenure.Fatal("bug")
 
     await asyncio.gather(run.sleep_async("rest", DAY), work())
+
+
+@tenure.task(retries=0)
+async def fail_in_later_attempt(case: str) -> None:
+    """Gather two steps, decide a race, and wait. A later attempt raises an error between the two stored steps."""
+    run, has_passed = tenure.current(), asyncio.Event()
+
+    async def early() -> None:
+        await note(case, "early")
+        if SEEN[f"{case}-code"]:
+            raise ValueError("bug")
+        has_passed.set()
+
+    await asyncio.gather(early(), run.step_async("late", has_passed.wait))
+    limit = asyncio.ensure_future(run.sleep_async("limit", DAY))
+    await asyncio.wait([asyncio.ensure_future(note(case, "quote")), limit], return_when=asyncio.FIRST_COMPLETED)
+    limit.cancel()
+    await run.signal_async("go")

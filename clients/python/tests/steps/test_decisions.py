@@ -279,3 +279,9 @@ class Decisions(cases.Base):
         self.await_wait(replay := task.replay(), "rest")
         replay.skip("rest")
         assert self.settled(replay)["state"] == "done"
+
+    def test_an_error_between_the_stored_steps_of_a_gather_fails_the_task(self) -> None:
+        self.await_wait(task := self.client.submit(decisions.fail_in_later_attempt, "later"), "go")
+        SEEN["later-code"].append("deployed")
+        task.signal("go")
+        assert (status := self.settled(task))["state"] == "failed", status

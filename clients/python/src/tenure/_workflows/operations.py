@@ -223,11 +223,11 @@ class Operations:
                 f"; the code of the step `{self.interrupted_step}` was cancelled, and a resume runs it again"
             )
 
-    def note_race_losers(self, left: Iterable[Operation] = ()) -> None:
+    def note_race_losers(self, left: Iterable[Operation] = (), *, may_pause: bool = True) -> None:
         """Note the operations that have lost to the last outcome, including the ``left`` ones.
 
         They are stored before the next new work, so that later attempts keep the winner. If an earlier attempt saw
-        another winner, a pause becomes the ending.
+        another winner, a pause becomes the ending, unless ``may_pause`` is false.
         """
         try:
             sequencer = self.sequencer()
@@ -235,14 +235,17 @@ class Operations:
             return  # Blocking code has no event loop, and so no races.
         for operation in left:
             sequencer.note_loser(operation)
-        sequencer.note_race_losers()
+        sequencer.note_race_losers(may_pause=may_pause)
 
     async def close(self, error: BaseException | None) -> None:
         """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
         self.is_closed, self.has_failed = True, error is not None
-        is_final_error = isinstance(error, Fatal) or (isinstance(error, Exception) and self.attempt.is_final(error))
-        if error is None or is_final_error:
+        if error is None or isinstance(error, Fatal):
             self.note_race_losers([*self.active, *self.parked])
+        elif isinstance(error, Exception):
+            # These losers are stored only if the error turns out to be final. An error also ends the other branches of
+            # a `gather`, which then look like losers, so a contradiction does not replace the error with a pause.
+            self.note_race_losers([*self.active, *self.parked], may_pause=False)
         try:
             if self.parked:
                 await pass_turns()  # The function may have cancelled them just now.

@@ -110,7 +110,7 @@ class Sequencer:
             # handle, which is not `is_new`, because the function may await it again.
             reaction.losers[name] = not operation.is_new or (continues and reaction.losers.get(name, True))
 
-    def note_race_losers(self) -> None:
+    def note_race_losers(self, *, may_pause: bool = True) -> None:
         """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
         if (reaction := self._reaction) is None or self._operations.state.ending.error is not None:
             return
@@ -122,7 +122,7 @@ class Sequencer:
         for operation in self._open if self.is_reacting else ():
             if operation.is_cancel_requested:
                 self.note_loser(operation)
-        if pause := self._races.decide(reaction):
+        if (pause := self._races.decide(reaction)) and may_pause:
             self._operations.abort(pause)
 
     async def _run(self) -> None:
