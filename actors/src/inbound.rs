@@ -59,20 +59,22 @@ pub(crate) async fn run(
     connector: Option<ActorRef<connector::Message>>,
     mut kind: ProcessKind,
 ) {
-    let router = CloseRouterOnDrop(outbound.router().clone());
+    let router_guard = CloseRouterOnDrop(outbound.router().clone());
     let mut cluster = ClusterId::NONE;
     while let Some((event, credit)) = inbox.take().await {
         // A node has no links to another cluster, but a remote client connects to whichever cluster runs at its
         // addresses. If that has become another cluster, the client's state machine must be told.
         if !matches!(kind, ProcessKind::Node(_)) {
-            let before = std::mem::replace(&mut cluster, outbound.links().peers_cluster());
-            if before != cluster && before != ClusterId::NONE {
+            let previous_cluster = std::mem::replace(&mut cluster, outbound.links().peers_cluster());
+            let is_cluster_replaced = previous_cluster != cluster && previous_cluster != ClusterId::NONE;
+            if is_cluster_replaced {
                 outbound.deliver(LocalInput::Client(client::Input::ClusterReplaced));
             }
         }
+
         match event {
             LinkEvent::Message { peer, class: MessageClass::Application, body } => {
-                router.0.receive(peer, &body, credit)
+                router_guard.0.receive(peer, &body, credit)
             }
             LinkEvent::Message { peer, body, .. } => match Body::decode(&body) {
                 Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => refuse(&outbound, peer, body),
@@ -101,17 +103,17 @@ pub(crate) async fn run(
                     LinkRole::Worker => route::worker_up(peer.node, peer.incarnation),
                     LinkRole::Client => Vec::new(),
                 };
-                inputs.into_iter().for_each(|local| outbound.deliver(local));
+                inputs.into_iter().for_each(|input| outbound.deliver(input));
             }
             LinkEvent::Down { peer, why } => {
                 log_link_down(peer, why);
                 if let Some(connector) = connector.as_ref().filter(|_| peer.role.is_node()) {
                     let _ = connector.cast(connector::Message::LinkDown(peer.node));
                 }
-                router.0.on_link_down(peer);
+                router_guard.0.on_link_down(peer);
                 route::link_down(peer.node, peer.incarnation, peer.role.is_node())
                     .into_iter()
-                    .for_each(|local| outbound.deliver(local));
+                    .for_each(|input| outbound.deliver(input));
             }
             LinkEvent::Evidence { node, incarnation } => {
                 tracing::info!(
@@ -119,7 +121,7 @@ pub(crate) async fn run(
                     peer = %node, %incarnation,
                     "evidence of death: the peer closed the link and refuses a new connection"
                 );
-                route::evidence(node, incarnation).into_iter().for_each(|local| outbound.deliver(local));
+                route::evidence(node, incarnation).into_iter().for_each(|input| outbound.deliver(input));
             }
             LinkEvent::Identified { addr, node } => {
                 if let Some(connector) = &connector {
@@ -127,8 +129,10 @@ pub(crate) async fn run(
                 }
             }
             LinkEvent::Refused { addr, why } => kind.on_refused(node, addr, &why),
-            LinkEvent::Writable { node, class: MessageClass::Application } => router.0.on_writable(node),
-            LinkEvent::Writable { node, .. } => route::writable(node).into_iter().for_each(|it| outbound.deliver(it)),
+            LinkEvent::Writable { node, class: MessageClass::Application } => router_guard.0.on_writable(node),
+            LinkEvent::Writable { node, .. } => {
+                route::writable(node).into_iter().for_each(|input| outbound.deliver(input))
+            }
         }
     }
 }

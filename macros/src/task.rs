@@ -25,22 +25,27 @@ use syn::{Attribute, Error, FnArg, Ident, ItemFn, LitStr, PatType, Result, Retur
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let function: ItemFn =
         syn::parse2(item).map_err(|error| Error::new(error.span(), "a task must be an `async fn`"))?;
-    let name = name(options, &function.sig)?;
-    let returned = returned(&function.sig)?;
+    let task_name = name(options, &function.sig)?;
+    let return_type = returned(&function.sig)?;
     let parameters = Parameters::of(&function.sig)?;
     let (input, input_pattern, arguments) = (parameters.input(), parameters.input_pattern(), &parameters.arguments);
     let (visibility, ident) = (&function.vis, &function.sig.ident);
+
+    // The type gets the documentation and the `cfg` attributes of the function.
     let has_name = |word| move |attribute: &&Attribute| attribute.path().is_ident(word);
     let (docs, cfg_attributes) =
         (function.attrs.iter().filter(has_name("doc")), function.attrs.iter().filter(has_name("cfg")));
     let cfg_attributes: Vec<&Attribute> = cfg_attributes.collect();
+
     // The code has the span of the return type, so that errors about this type are reported there.
-    let output = quote_spanned! { returned.span() => <#returned as ::tenure::Returned>::Output };
-    let call = quote_spanned! { returned.span() => ::tenure::Returned::returned };
+    let output = quote_spanned! { return_type.span() => <#return_type as ::tenure::Returned>::Output };
+    let convert_result = quote_spanned! { return_type.span() => ::tenure::Returned::returned };
     // The code has the span of the name, so that a future that is not `Send` is reported there.
-    let run = quote_spanned! { ident.span() =>
+    let run_signature = quote_spanned! { ident.span() =>
         async fn run(&self, cx: &::tenure::TaskCx, input: Self::Input) -> ::core::result::Result<Self::Output, ::tenure::TaskError>
     };
+
+    // The `#[state]` parameters become the fields of the type.
     let (fields, types): (Vec<_>, Vec<_>) = parameters.states.iter().cloned().unzip();
     // Without `Default`, a task that is registered without its state does not compile.
     let derives = fields.is_empty().then(|| quote! { #[derive(Clone, Copy, Debug, Default)] });
@@ -55,6 +60,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             }
         }
     });
+
     let cleaned_function = without_state_attributes(function.clone());
     Ok(quote! {
         #cleaned_function
@@ -70,14 +76,14 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         #(#cfg_attributes)*
         #[allow(deprecated, reason = "whoever uses the function is told")]
         impl ::tenure::TaskHandler for #ident {
-            const NAME: &'static str = #name;
+            const NAME: &'static str = #task_name;
             type Input = #input;
             type Output = #output;
 
-            #run {
+            #run_signature {
                 let _ = cx;
                 let #input_pattern = input;
-                #call(#ident(#(#arguments),*).await)
+                #convert_result(#ident(#(#arguments),*).await)
             }
         }
     })

@@ -55,9 +55,11 @@ fn main() -> ExitCode {
     if let Some(code) = helpers::run() {
         return code;
     }
+
+    // Parse the command line.
     // A node starts faster if only the definition of its own verb is built.
-    let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
-    let command = if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() };
+    let is_node_verb = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
+    let command = if is_node_verb { CommandLine::<NodeVerb>::command() } else { Cli::command() };
     let help_length = help::HelpLength::from_arguments(std::env::args_os());
     // `forgiving` allows negative numbers and `~` in values. `arguments` normalises lists and expands short forms.
     let mut command = help_length.apply(words::forgiving(command));
@@ -81,11 +83,13 @@ fn main() -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    if matches!(
+
+    // Prepare the process and the output for the verb.
+    let needs_many_open_files = matches!(
         cli.verb,
         Verb::Node(_) | Verb::Dev(_) | Verb::Demo(_) | Verb::Bench(_) | Verb::Map(_) | Verb::Shards(_)
-    ) {
-        // Raises the limit on open files.
+    );
+    if needs_many_open_files {
         open_files::raise();
     }
     if matches!(cli.verb, Verb::Node(_)) {
@@ -105,6 +109,7 @@ fn main() -> ExitCode {
         Ok(settings) => settings,
         Err(diagnostic) => return exit_code(Err(diagnostic), &frame),
     };
+
     // These verbs need no async runtime.
     let verb = match cli.verb {
         Verb::Config(verb) => return exit_code(config::run(verb, settings, &frame.output), &frame),
@@ -112,6 +117,7 @@ fn main() -> ExitCode {
         Verb::Sentinel => return sentinel::run().into(),
         verb => verb,
     };
+
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {

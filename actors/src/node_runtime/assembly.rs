@@ -135,15 +135,17 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let outbound =
         Outbound::new(node, incarnation, settings.clock.clone(), Arc::clone(&links), Some(store_thread.handle()));
     assert!(outbound_slot.set(outbound.clone()).is_ok(), "set once");
-    let data = settings.storage.directory();
-    let history = data.map(|data| HistoryThread::start(data, settings.history, outbound.clone(), fatal.clone()));
+    let data_directory = settings.storage.directory();
+    let history =
+        data_directory.map(|path| HistoryThread::start(path, settings.history, outbound.clone(), fatal.clone()));
     let history = history.transpose()?.flatten();
-    let archive = ArchiveThread::start(data, settings.archive, outbound.clone(), fatal.clone())?;
-    let violations = Violations::new(data);
+    let archive = ArchiveThread::start(data_directory, settings.archive, outbound.clone(), fatal.clone())?;
+    let violations = Violations::new(data_directory);
 
     // Step 3: create the state machines, and start an actor for each under one supervisor.
     let mastership = watch::Sender::new(KnownMaster { cluster: durable.cluster(), ..KnownMaster::default() });
-    let StateMachines { replica, master, worker, client } = state_machines(&settings, durable);
+    let StateMachines { replica, master: master_machine, worker: worker_machine, client: client_machine } =
+        state_machines(&settings, durable);
     // The channels and handles through which the actor of the replica publishes what it learns.
     let views = Views {
         mastership: mastership.clone(),
@@ -154,17 +156,20 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     };
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
-    let driver = MachineDriver::new(replica, outbound.clone())?;
+    let replica_driver = MachineDriver::new(replica, outbound.clone())?;
     let history_feed = history.as_ref().and_then(HistoryThread::feed);
-    let election =
-        MailboxSender::spawn(ElectionActor::new(driver, views.clone(), history_feed, archive.handle.clone()), parent())
-            .await;
-    let master = MailboxSender::spawn(MasterActor::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
+    let election = MailboxSender::spawn(
+        ElectionActor::new(replica_driver, views.clone(), history_feed, archive.handle.clone()),
+        parent(),
+    )
+    .await;
+    let master =
+        MailboxSender::spawn(MasterActor::new(MachineDriver::new(master_machine, outbound.clone())?), parent()).await;
     let (is_idle, duty) = (watch::Sender::new(false), watch::Sender::new(Duty::default()));
-    let driver = MachineDriver::new(worker, outbound.clone())?;
-    let worker = WorkerActor { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
-    let worker = MailboxSender::spawn(worker, parent()).await;
-    let client = ClientHandle::spawn(MachineDriver::new(client, outbound.clone())?, parent()).await;
+    let worker_driver = MachineDriver::new(worker_machine, outbound.clone())?;
+    let worker_actor = WorkerActor { driver: worker_driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
+    let worker = MailboxSender::spawn(worker_actor, parent()).await;
+    let client = ClientHandle::spawn(MachineDriver::new(client_machine, outbound.clone())?, parent()).await;
     outbound.connect(LocalActors {
         election: Some(election.clone()),
         master: Some(master),

@@ -379,45 +379,48 @@ impl StoreThreadState {
         timer: &CommitTimer,
         on_event: &dyn Fn(StoreEvent),
     ) -> Result<(), StoreError> {
+        // Sort the jobs into changes to commit and things to do after the commit.
         let mut changes = Vec::with_capacity(jobs.len() + 1);
-        let mut batches = 0u32;
-        let mut persisted = None;
-        let mut done = Vec::new();
-        let mut reads = Vec::new();
+        let mut batch_count = 0u32;
+        let mut highest_seq = None;
+        let mut finished_image_work = Vec::new();
+        let mut chunk_reads = Vec::new();
         // The callers that wait for a sign of life from the disk.
-        let mut signs = Vec::new();
+        let mut liveness_waiters = Vec::new();
         for job in jobs {
             match job {
                 StoreJob::Persist(batch) => {
                     // The installed snapshot is newer than the node's own queued ones. They are dropped, and reported
                     // as saved.
                     if batch.install.is_some() {
-                        done.extend(
+                        finished_image_work.extend(
                             self.saving.drain(..).map(|saving| ImageWorkDone::Saved { last: saving.meta.last }),
                         );
                     }
-                    batches += 1;
+                    batch_count += 1;
                     if let Some(saving) = self.saving.front_mut() {
                         saving.log_bytes += payload_bytes(&batch);
                     }
-                    persisted = persisted.max(Some(batch.seq));
+                    highest_seq = highest_seq.max(Some(batch.seq));
                     changes.push(StoreChange::Batch(batch));
                 }
                 StoreJob::Save(saving) => self.saving.push_back(saving),
                 StoreJob::Forget { last } => changes.push(StoreChange::Forget { last }),
                 StoreJob::Version(version) => changes.push(StoreChange::Version(version)),
                 StoreJob::Stage { turn, last, place, chunk } => {
-                    done.push(ImageWorkDone::Staged { turn, place });
+                    finished_image_work.push(ImageWorkDone::Staged { turn, place });
                     changes.push(StoreChange::Stage { last, place, chunk });
                 }
-                StoreJob::Read { to, last, place } => reads.push((to, last, place)),
-                StoreJob::Sign(signed) => signs.push(signed),
+                StoreJob::Read { to, last, place } => chunk_reads.push((to, last, place)),
+                StoreJob::Sign(waiter) => liveness_waiters.push(waiter),
             }
         }
-        if changes.is_empty() && !signs.is_empty() {
+        if changes.is_empty() && !liveness_waiters.is_empty() {
             // An empty batch is one small record in the journal.
             changes.push(StoreChange::Batch(Persist::default()));
         }
+
+        // Add chunks of the queued snapshots.
         let begun = Instant::now();
         let has_pause_ended = begun >= self.pause_until;
         for chunks_added in 0..CHUNKS_MAX {
@@ -429,26 +432,30 @@ impl StoreThreadState {
             }
             let change = saving.next();
             if matches!(change, StoreChange::Save { whole: Some(_), .. }) {
-                done.push(ImageWorkDone::Saved { last: saving.meta.last });
+                finished_image_work.push(ImageWorkDone::Saved { last: saving.meta.last });
                 self.saving.pop_front();
             }
             changes.push(change);
         }
+
+        // Commit. If background work remains, begin its next pause.
         if !changes.is_empty() || (has_pause_ended && self.has_garbage) {
-            self.commit(&changes, batches, timer)?;
+            self.commit(&changes, batch_count, timer)?;
         }
         if has_pause_ended && self.background_due_at().is_some() {
             self.pause_until = Instant::now() + (begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
         }
-        if let Some(seq) = persisted {
+
+        // Report what has become durable, and then serve the reads.
+        if let Some(seq) = highest_seq {
             on_event(StoreEvent::Persisted { seq });
         }
-        done.into_iter().for_each(|done| on_event(StoreEvent::Image(done)));
-        for signed in signs {
+        finished_image_work.into_iter().for_each(|work| on_event(StoreEvent::Image(work)));
+        for waiter in liveness_waiters {
             // The caller may have stopped waiting.
-            let _ = signed.send(());
+            let _ = waiter.send(());
         }
-        for (to, last, place) in reads {
+        for (to, last, place) in chunk_reads {
             let found = self.store.read(last, place)?;
             on_event(StoreEvent::Image(ImageWorkDone::Read { to, last, place, found }));
         }

@@ -305,33 +305,39 @@ impl Engine {
         if !self.admit_sender(header.src, from, effects) {
             return;
         }
+
         // foca drops the reports in a packet for another identity, and in a packet of a sender that is down.
-        let is_outdated = |peer: &MemberRecord| *peer.id > header.src || (*peer.id == header.src && !peer.is_active());
-        let is_valid = header.dst == *self.me() && !self.peers.get(header.src.node).is_some_and(is_outdated);
+        let shows_sender_down =
+            |known: &MemberRecord| *known.id > header.src || (*known.id == header.src && !known.is_active());
+        let accepts_reports =
+            header.dst == *self.me() && !self.peers.get(header.src.node).is_some_and(shows_sender_down);
         self.load(header.src.node);
         // `admit` decides whether foca gets a report, and if so loads the member that it is about.
-        rows.retain(|row| is_valid && self.admit(row));
+        rows.retain(|row| accepts_reports && self.admit(row));
+
+        // Pass the packet to foca.
         let (me, is_congested) = (self.me().node, self.is_congested());
         // If foca's queue of reports is full, reports about other nodes are applied but not gossiped. Push-pull spreads
         // them instead.
-        let (withheld, spread): (Vec<_>, Vec<_>) =
+        let (withheld_rows, rows_to_spread): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| is_congested && row.id().node != me);
         if packet.len() > packet::MAX_BODY {
-            self.on_long_gossip(packet, spread, is_valid);
-        } else if let Ok(packet) = codec::with_members(packet, &spread) {
+            self.on_long_gossip(packet, rows_to_spread, accepts_reports);
+        } else if let Ok(packet) = codec::with_members(packet, &rows_to_spread) {
             self.broadcasts.lock().backlog = self.foca.custom_broadcast_backlog();
             let outcome = self.foca.handle_data(&packet, &mut self.outbox);
             self.count(outcome);
         }
-        if !withheld.is_empty() {
+        if !withheld_rows.is_empty() {
             let is_spread = false;
-            self.apply(withheld, is_spread);
+            self.apply(withheld_rows, is_spread);
             self.sync_soon(now);
         }
         self.process_foca_changes(now, effects);
+
         // A probe was answered through another member. This may show that the node is *confined*, which means that it
         // reaches only the voters directly (see `relay`).
-        if is_valid && let foca::Message::ForwardedAck { origin, probe_number } = header.message {
+        if accepts_reports && let foca::Message::ForwardedAck { origin, probe_number } = header.message {
             let was_confined = self.is_confined();
             self.on_relayed_ack(origin, probe_number);
             self.process_foca_changes(now, effects);
@@ -342,14 +348,14 @@ impl Engine {
     }
 
     /// Passes a packet of a release before 0.9 to foca in parts, because foca accepts no more than it may send.
-    fn on_long_gossip(&mut self, packet: &[u8], rows: Vec<foca::Member<Identity>>, is_valid: bool) {
+    fn on_long_gossip(&mut self, packet: &[u8], rows: Vec<foca::Member<Identity>>, accepts_reports: bool) {
         let Ok((header, items)) = codec::header_and_items(packet) else {
             self.stats.malformed += 1;
             return;
         };
         let outcome = self.foca.handle_data(header, &mut self.outbox);
         self.count(outcome);
-        if is_valid {
+        if accepts_reports {
             let is_spread = true;
             self.apply(rows, is_spread);
             items.into_iter().for_each(|item| self.add_broadcast(item));

@@ -219,6 +219,8 @@ impl<'a> DataSummary<'a> {
         let line = |name: &str, value: String| {
             output.line(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
         };
+
+        // What the directory holds.
         line("directory", self.folder.clone());
         line("cluster", format!("{}  {}", self.name, output.paint(Paint::Dim, &cluster.to_string())));
         line("node", node.to_string());
@@ -246,6 +248,8 @@ impl<'a> DataSummary<'a> {
             line("archive", format!("lacks {}", counted(self.missing_results, "result")));
             output.note("The directory `archive` of another node may have the missing files. You can copy them here.");
         }
+
+        // Which writes may be missing.
         if !self.remembered.has_vote() {
             output.note("This node was not a voter. Writes did not wait for it, so it may be missing many of them.");
         }
@@ -267,6 +271,8 @@ impl<'a> DataSummary<'a> {
             );
             output.note(format!("  {}, the entries after that index are missing.", last.index));
         }
+
+        // Which directory to choose, and what a recovery does.
         if !self.remembered.is_alone() {
             output.note("Recover the directory with the newest last entry: the highest epoch, then the highest index.");
             output.note("  Check every surviving directory with --dry-run before you choose one.");

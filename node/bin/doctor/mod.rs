@@ -159,27 +159,32 @@ impl MachineMeasurements {
         let node = &args.node;
         let (disk_path, folder_path) = (node.data.clone(), node.data.clone());
         let (start_args, start_sources) = (node.clone(), sources.clone());
+
         // `rehearse` runs the checks of a node's start without starting the node.
-        let settings = tokio::task::spawn_blocking(move || start_args.rehearse(&start_sources));
+        let settings_job = tokio::task::spawn_blocking(move || start_args.rehearse(&start_sources));
         // A file system that hangs blocks these threads, but not the others.
-        let folder = tokio::task::spawn_blocking(move || DirectoryState::read(&folder_path));
-        let disk = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&disk_path));
+        let folder_job = tokio::task::spawn_blocking(move || DirectoryState::read(&folder_path));
+        let disk_job = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&disk_path));
         let files = args.files();
-        let certificates = tokio::task::spawn_blocking(|| files.map_or_else(Vec::new, certificates::check));
+        let certificates_job = tokio::task::spawn_blocking(|| files.map_or_else(Vec::new, certificates::check));
+
+        // Wait for these threads, and check the network meanwhile.
         let own_addresses: Vec<&str> = std::iter::once(node.listen.as_str()).chain(node.advertise.as_deref()).collect();
         let (settings, folder, disk, ports, peers, certificates) = tokio::join!(
-            timeout(time_limit, settings),
-            timeout(time_limit, folder),
-            timeout(time_limit, disk),
+            timeout(time_limit, settings_job),
+            timeout(time_limit, folder_job),
+            timeout(time_limit, disk_job),
             timeout(time_limit, ports::check(&node.listen, &node.http, client)),
             timeout(time_limit, peers::check(&node.join, &own_addresses, client)),
-            timeout(time_limit, certificates),
+            timeout(time_limit, certificates_job),
         );
         let mut ports = ports.ok();
         if let Some((ports, address)) = ports.as_mut().zip(node.port.zookeeper.as_deref()) {
             // If the name server hangs, the check of the settings reports that.
             let _ = timeout(time_limit, ports.add_zookeeper(address)).await;
         }
+
+        // A check that has timed out or panicked becomes `None`.
         let folder = folder.ok().and_then(Result::ok);
         Self {
             settings: settings.ok().and_then(Result::ok),
@@ -202,6 +207,7 @@ impl MachineMeasurements {
         };
         let disk_remedy = "check that the disk is mounted, and that it works";
         let dns_remedy = "check the name servers in /etc/resolv.conf";
+
         let mut findings = limits::check(quota);
         findings.extend(
             self.ports.map_or_else(|| timed_out("listen-tcp", "addresses", dns_remedy), |ports| ports.findings),
@@ -209,6 +215,7 @@ impl MachineMeasurements {
         findings.extend(self.peers.unwrap_or_else(|| timed_out("join", "addresses in --join", dns_remedy)));
         findings
             .extend(self.certificates.unwrap_or_else(|| timed_out("secret", "secret and certificates", disk_remedy)));
+
         // If a node is already running, and the default directory neither exists nor was named, that node's directory
         // is elsewhere. The default directory is then not judged.
         let is_directory_elsewhere = is_node_running && !self.has_folder;
@@ -218,6 +225,7 @@ impl MachineMeasurements {
             findings.extend(folder.unwrap_or_else(|| timed_out("data", "data folder", disk_remedy)));
             findings.extend(disk.unwrap_or_else(|| timed_out("writes", "disk of the data directory", disk_remedy)));
         }
+
         // A node that already runs here may belong to a cluster of any name. So the name in its data directory must
         // match only if the user has named a cluster.
         let may_have_other_name = is_node_running && !self.is_cluster_named;

@@ -43,13 +43,16 @@ pub(super) struct NodeResponses {
 impl NodeSurvey {
     /// Asks the nodes at the addresses of `client`, and at most [`ASKED_MAX`] members that can be reached from here.
     pub(super) async fn ask(client: &Cluster, members: &[Member]) -> Self {
-        let (alive, skipped) = sample(members);
+        let (sampled, skipped) = sample(members);
         // The members that have an HTTP address which works from here, each as that address and its node id.
-        let reachable = |member: &&Member| Some((address(member)?, member.node.clone()));
-        let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).collect();
+        let address_and_node = |member: &&Member| Some((address(member)?, member.node.clone()));
+        let targets: Vec<(String, String)> = sampled.iter().filter_map(address_and_node).collect();
         let member_addresses: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect_tree();
-        let others = client.nodes().iter().map(String::as_str).filter(|address| !member_addresses.contains(address));
-        let addresses: Vec<&str> = member_addresses.iter().copied().chain(others.take(ASKED_MAX)).collect();
+        let extra_addresses =
+            client.nodes().iter().map(String::as_str).filter(|address| !member_addresses.contains(address));
+        let addresses: Vec<&str> = member_addresses.iter().copied().chain(extra_addresses.take(ASKED_MAX)).collect();
+
+        // Ask all addresses concurrently.
         let results = join_all(addresses.iter().map(|address| ask(client, address))).await;
         let mut errors: Vec<(&str, Diagnostic)> = Vec::new();
         let mut answers: Vec<NodeResponses> = Vec::new();
@@ -64,6 +67,8 @@ impl NodeSurvey {
                 Err(error) => errors.push((address, error)),
             }
         }
+
+        // Report the members that have not responded.
         let error_of = |member: &Member| {
             let (address, _) = targets.iter().find(|(_, node)| *node == member.node)?;
             errors.iter().find(|(other, _)| *other == address.as_str()).map(|(_, error)| error)
@@ -71,7 +76,7 @@ impl NodeSurvey {
         let is_answered = |member: &Member| answers.iter().any(|answer| answer.status.node == member.node);
         // A member without a response has either failed to respond, or has no address that this command can use.
         let (mut failed, mut out_of_reach) = (Vec::new(), Vec::new());
-        for member in alive.into_iter().filter(|member| !is_answered(member)) {
+        for member in sampled.into_iter().filter(|member| !is_answered(member)) {
             match error_of(member) {
                 Some(error) => failed.push((member.label.as_str(), error)),
                 None => out_of_reach.push(member.label.as_str()),

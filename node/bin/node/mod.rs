@@ -314,6 +314,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
     if has_secret || is_worker || args.store_config.is_some() {
         forbid_core_files();
     }
+
     let notifier = Notifier::from_env();
     // A service manager sends SIGHUP to all of its nodes, also to those that have nothing to read again.
     let reloads_on_hangup = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
@@ -321,16 +322,20 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
     let mut signals = ShutdownSignals::new(reloads_on_hangup)?;
     // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
     let mut hangups = if reloads_on_hangup { signal(SignalKind::hangup()).ok() } else { None };
+
+    // Start the node.
     let traces = SpanExport::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
-    let start = traces.enable_on(builder(args)).start();
+    let starting = traces.enable_on(builder(args)).start();
     let node = tokio::select! {
-        node = start => node.map_err(|error| error.diagnostic().clone())?,
+        node = starting => node.map_err(|error| error.diagnostic().clone())?,
         exit = signals.next() => return Ok(exit),
         () = notifier.loading() => unreachable!("it never ends"),
     };
     let http = node.http_address().map(|address| address.to_string()).unwrap_or_default();
     let zookeeper = node.zookeeper_address().map(tracing::field::display);
     tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, zookeeper, "started as {}", node.name());
+
+    // Run until there is a reason to stop.
     let fatal = async {
         let why = node.fatal().await;
         // If the only voter has a full disk, it keeps serving reads instead of exiting.
@@ -339,7 +344,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
         }
         why
     };
-    let exit = tokio::select! {
+    let stop_reason = tokio::select! {
         why = fatal => Err(why),
         exit = signals.next() => Ok(exit),
         () = node.removed() => {
@@ -352,7 +357,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
         () = notifier.started(report_ready(&node), async || describe(&node).await) => unreachable!("it never ends"),
         () = reload_on_hangup(&node, &mut hangups, has_secret, audit_log.as_ref()) => unreachable!("it never ends"),
     };
-    let exit = match exit {
+    let exit = match stop_reason {
         Ok(_) => Exit::OK,
         Err(why) => {
             // After a fatal error, the node's durable data cannot be trusted. So it skips the graceful shutdown, and
@@ -364,6 +369,8 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
             return Ok(Exit::FAILED);
         }
     };
+
+    // Shut down gracefully.
     notifier.stopping(drain);
     tracing::info!(
         drain_s = drain.as_secs_f64(),
@@ -460,6 +467,8 @@ fn builder(args: StartArgs) -> tenure::Builder {
     for (key, value) in args.label {
         builder = builder.label(key, value);
     }
+
+    // Its addresses and its role in the cluster.
     if let Some(address) = args.advertise {
         builder = builder.advertise(address);
     }
@@ -472,6 +481,8 @@ fn builder(args: StartArgs) -> tenure::Builder {
     if args.never_vote {
         builder = builder.never_vote();
     }
+
+    // What the node offers to tasks and actors.
     if let Some(slots) = args.slots {
         builder = builder.slots(slots);
     }
@@ -496,6 +507,8 @@ fn builder(args: StartArgs) -> tenure::Builder {
     if args.demo_actors {
         builder = builder.actor(lab::actors::CounterActor).actor(lab::actors::Account);
     }
+
+    // Security.
     if let Some(secret) = args.secret {
         builder = builder.secret_file(secret);
     }
@@ -516,6 +529,8 @@ fn builder(args: StartArgs) -> tenure::Builder {
     if args.https {
         builder = builder.https();
     }
+
+    // Further listeners.
     if let Some(socket) = args.http_socket {
         builder = builder.http_socket(socket);
     }

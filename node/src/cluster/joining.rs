@@ -81,24 +81,25 @@ pub(crate) async fn open(
     name: &str,
 ) -> Result<Option<JoinCredentials>, Diagnostic> {
     let file = directory.map(path);
-    let (pair, grant, used) = match file.as_deref().map(read).transpose()?.flatten() {
+    let (stored_pair, stored_grant, used) = match file.as_deref().map(read).transpose()?.flatten() {
         Some(Stored { pair, grant, used }) => (Some(pair), grant, used),
         None => (None, None, None),
     };
     let name = name.to_owned();
-    let token = match token_file {
+    let token_result = match token_file {
         Some(token_file) => token(token_file).await.map(Some),
         None => Ok(None),
     };
+
     // Stored credentials are used as they are, unless the operator has supplied a token that this worker has not used
     // yet. They then become `earlier`, the fallback in case that token fails.
     let mut earlier = None;
-    if let (Some(pair), Some(grant)) = (pair.clone(), grant) {
+    if let (Some(pair), Some(grant)) = (stored_pair.clone(), stored_grant) {
         // An operator supplies another token to replace credentials that cannot be renewed, because they are too old or
         // the worker was removed.
-        let is_other =
+        let is_unused =
             |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(token_fingerprint(token)));
-        let has_unused_token = token.as_ref().is_ok_and(is_other);
+        let has_unused_token = token_result.as_ref().is_ok_and(is_unused);
         let (file, name) = (file.clone(), name.clone());
         let credentials = JoinCredentials { pair, grant, used, file, name, addresses: Vec::new() };
         if !has_unused_token {
@@ -106,13 +107,15 @@ pub(crate) async fn open(
         }
         earlier = Some(credentials);
     }
-    let Some(token) = token? else {
-        return if pair.is_none() { Ok(None) } else { Err(incomplete_credentials_error(file.as_deref())) };
+
+    // New credentials require a token, a directory that is not a member's, and a key pair.
+    let Some(token) = token_result? else {
+        return if stored_pair.is_none() { Ok(None) } else { Err(incomplete_credentials_error(file.as_deref())) };
     };
-    if let Some(directory) = directory.filter(|directory| pair.is_none() && actors::store::has_log(directory)) {
+    if let Some(directory) = directory.filter(|directory| stored_pair.is_none() && actors::store::has_log(directory)) {
         return Err(directory_of_member_error(directory));
     }
-    let pair = match pair {
+    let pair = match stored_pair {
         Some(pair) => pair,
         None => {
             let pair = KeyPair::generate();
@@ -120,6 +123,7 @@ pub(crate) async fn open(
             pair
         }
     };
+
     // The earlier certificate can stay in use if the new token comes from an authority that the worker trusts already.
     let has_fallback = earlier.as_ref().is_some_and(|earlier| earlier.grant.knows(&token));
     let timeout = if has_fallback { SHORT_TIMEOUT } else { TIMEOUT };
@@ -131,6 +135,7 @@ pub(crate) async fn open(
         }
         (Err(error), _) => return Err(error),
     };
+
     let used = Some(token_fingerprint(&token));
     store(file.as_deref(), &pair, Some(&grant), used.as_deref())?;
     tracing::info!("the cluster has admitted this node as a worker; it needs no token any more");

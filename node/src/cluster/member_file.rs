@@ -152,18 +152,22 @@ impl SavedMembers {
     /// The new list consists of the nodes that hold the log, then the old lines that are still useful, and then as many
     /// other live members as the sample still needs.
     fn update(&mut self, seen: &[GossipedMember]) -> bool {
-        let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.line.node).ok().map(|at| seen[at]);
+        let in_gossip = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.line.node).ok().map(|at| seen[at]);
         let of_this_cluster = || seen.iter().filter(|seen| !seen.is_foreign);
         let is_address_taken =
             |link: SocketAddr| of_this_cluster().any(|seen| seen.is_active && seen.line.link == link);
+
+        // List the nodes that hold the log, except inactive ones whose address a live node has taken.
         let mut log_holders: Vec<&GossipedMember> = of_this_cluster().filter(|seen| seen.holds_log()).collect();
         log_holders.retain(|seen| seen.is_active || !is_address_taken(seen.line.link));
         let mut lines: Vec<SavedMember> = log_holders.iter().map(|seen| seen.line).collect();
+
+        // Keep the old lines that are still useful.
         let mut sample_size = 0;
         for line in &self.lines {
             // An old line is dropped if its node is in another cluster, is listed above already, has lost its address
             // to another node, or had no log and is forgotten by gossip.
-            match find(line.node) {
+            match in_gossip(line.node) {
                 Some(seen) if seen.is_foreign || seen.holds_log() => {}
                 Some(seen) if seen.is_active => {
                     sample_size += 1;
@@ -174,17 +178,21 @@ impl SavedMembers {
                 _ => lines.push(*line),
             }
         }
-        let is_listed = |node: NodeId| self.lines.iter().any(|line| line.node == node);
-        let others = of_this_cluster().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.line.node));
-        lines.extend(others.take(SAMPLE.saturating_sub(sample_size)).map(|seen| seen.line));
+
+        // Fill the sample with live members that the old list lacks.
+        let has_old_line = |node: NodeId| self.lines.iter().any(|line| line.node == node);
+        let newcomers =
+            of_this_cluster().filter(|seen| seen.is_active && !seen.holds_log() && !has_old_line(seen.line.node));
+        lines.extend(newcomers.take(SAMPLE.saturating_sub(sample_size)).map(|seen| seen.line));
         if lines.is_empty() {
             // Keep one old line. If this node later loses its log, that line shows that it was not alone, so it does
             // not create a new cluster.
-            lines.extend(self.lines.iter().find(|line| find(line.node).is_none()));
+            lines.extend(self.lines.iter().find(|line| in_gossip(line.node).is_none()));
         }
         lines.truncate(LINES_MAX);
+
         // `Part::Outside` is the role of a member that stores no log.
-        let is_without_log = |node: &NodeId| find(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
+        let is_without_log = |node: &NodeId| in_gossip(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
         self.without_log = lines.iter().map(|line| line.node).filter(is_without_log).collect();
         let has_changed = lines != self.lines;
         self.lines = lines;

@@ -64,10 +64,16 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
     let status = node.status().await;
     checks.push(ReadinessCheck::require("control", status.is_some(), "the control plane does not answer"));
     if let Some(status) = status {
-        let waits = status.waits_for.as_ref().map(|wait| waiting::in_words(wait).message);
+        let wait_reason = status.waits_for.as_ref().map(|wait| waiting::in_words(wait).message);
         let is_joined = status.cluster != ClusterId::NONE;
-        checks.push(ReadinessCheck::require("joined", is_joined, waits.as_deref().unwrap_or("not in a cluster yet")));
-        let why = match (status.leader, &waits) {
+        checks.push(ReadinessCheck::require(
+            "joined",
+            is_joined,
+            wait_reason.as_deref().unwrap_or("not in a cluster yet"),
+        ));
+
+        // The check of the master names the suspected causes, too.
+        let why = match (status.leader, &wait_reason) {
             (Some(_), _) => "the master does not answer",
             (None, Some(why)) if is_joined => why,
             (None, _) => "no master is known",
@@ -77,6 +83,8 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
         let why = if node.suspects_wrong_secret() { format!("{why}; {}", waiting::SECRET) } else { why };
         checks.push(ReadinessCheck::require("master", has_master, &why));
         checks.push(quorum(&status));
+
+        // The role and the data of this node can be judged only with a working master.
         if is_joined && has_master {
             checks.push(ReadinessCheck::new("seat", missing_role(node, &status).await));
             checks.push(ReadinessCheck::new("files", missing_files(node)));
@@ -89,6 +97,8 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
             }
         }
     }
+
+    // These checks do not need the control plane.
     checks.push(ReadinessCheck::new("disk", node.readiness().disk_failure(timeout).await));
     let own = node.identity().node;
     let sees_itself = node.members().iter().any(|member| member.node == own && member.presence == Presence::Alive);
@@ -123,6 +133,7 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
         has_been_ready.store(true, Ordering::Relaxed);
         return None;
     }
+
     let unready = |why: String| Diagnostic::new(Code::NoQuorum, why);
     if status.part == Part::Voter {
         return Some(unready("this node is a voter, but does not hold all committed entries yet".into()));
@@ -132,6 +143,8 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
         _ => return Some(unready("the master has not reported the voters yet".into())),
     };
     let (members, own) = (node.members(), node.identity());
+
+    // A learner that is becoming a voter reports its progress.
     if !stays_non_voter {
         let message = match status.fetching {
             Some(image) => format!(
@@ -143,8 +156,8 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
             }
             None => "this node is becoming a voter: it is catching up with the log".into(),
         };
-        let waits = view.waits_for.map(|waits| format!("the cluster waits for {}", named(&waits, &members)));
-        let catching_up = waits.into_iter().fold(unready(message), Diagnostic::cause);
+        let cause = view.waits_for.map(|awaited| format!("the cluster waits for {}", named(&awaited, &members)));
+        let catching_up = cause.into_iter().fold(unready(message), Diagnostic::cause);
         return Some(
             catching_up.hint(format!(
                 "if the cluster waits for more members, start one, or `tenure node promote {}`",
@@ -152,10 +165,13 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
             )),
         );
     }
+
     // The master has given this node a role, but the node does not know that yet.
     if view.roster.voters.contains(&own.node) || (view.roster.learners.contains(&own.node) && !own.is_observer) {
         return Some(unready("this node has been chosen as a voter, but has not received the log yet".into()));
     }
+
+    // Any other node is ready, unless it may be needed as a voter.
     let vacancy = vacancy(&view, own, &node.ephemeral(), &members);
     if vacancy.is_none() {
         has_been_ready.store(true, Ordering::Relaxed);

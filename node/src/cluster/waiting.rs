@@ -90,6 +90,7 @@ impl dyn NodeAccess {
             return Diagnostic::new(Code::NoQuorum, "no cluster yet: this node is about to create or join one")
                 .hint("try again; `tenure members` shows the known nodes");
         }
+
         // `reach` tells which nodes respond to this node, by gossip or over a link.
         let (members, foreigners, reach) = (self.members(), self.foreigners(), self.reach());
         let presence = |node| members.iter().find(|member| member.node == node).map(|member| member.presence);
@@ -104,24 +105,26 @@ impl dyn NodeAccess {
             voters.iter().partition(|node| reach.answers(**node, &members));
         let quorum_size = voters.len() / 2 + 1;
         let master = status.leader.map(|node| name_of(&members, node));
+
         // Enough voters respond, but this node knows that its log lacks a committed entry, so it votes only for a log
         // that can hold that entry. Such a log may exist only on a voter that does not respond.
-        if let Some(index) = status
-            .lacks
-            .filter(|_| responding.len() >= quorum_size && master.is_none() && !unresponsive_voters.is_empty())
-        {
+        let has_quorum = responding.len() >= quorum_size;
+        let may_need_absent_voter = has_quorum && master.is_none() && !unresponsive_voters.is_empty();
+        if let Some(index) = status.lacks.filter(|_| may_need_absent_voter) {
             let message = format!("{otherwise}; this node lacks the committed entry {index}");
             let hint = "an election takes a moment; if none succeeds, start the last master with its data \
                         directory; if its data is lost";
             return Diagnostic::new(Code::NoQuorum, message).hint(format!("{hint}: {RECOVER}")).master(master);
         }
-        if responding.len() >= quorum_size {
+        if has_quorum {
             let message = format!("{otherwise}; {} of {} voters are alive", responding.len(), voters.len());
             let causes = self.symptoms_of(&voters, &members);
             let hint = if causes.is_empty() { "an election takes a moment; try again" } else { SEE_PROBLEMS };
             let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
             return causes.into_iter().fold(diagnostic, Diagnostic::cause);
         }
+
+        // There is no quorum. Say who responds, and choose the remedy.
         let names: Vec<_> = responding.iter().map(|node| name_of(&members, *node)).collect();
         let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
         let message =
@@ -145,6 +148,8 @@ impl dyn NodeAccess {
             remedy
         };
         let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
+
+        // Add a cause for each unresponsive voter, and for each node of another cluster.
         let mut unresponsive_voters: Vec<_> =
             unresponsive_voters.into_iter().map(|node| (name_of(&members, node), node)).collect();
         unresponsive_voters.sort();

@@ -155,14 +155,14 @@ impl Node {
         let alarm_checks = alarms::watch(directory.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
         let member_file = directory.map(MemberFile::new);
         // The members that this node knew before it restarted.
-        let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
+        let saved_members = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
         let startup_join_list = StartupJoinList::new(directory, JoinList { addresses: plan.join, voters: plan.voters });
         let JoinList { addresses: join, voters } = startup_join_list.list;
 
         // Step 3: the actors.
         // Gossip must use the same port as the links, because other nodes expect it there. If the port is 0, one free
         // port is reserved for both, until membership binds it.
-        let (listen, reserved) = if plan.listen.port() == 0 {
+        let (listen, reserved_udp_port) = if plan.listen.port() == 0 {
             let held = ports::hold(plan.listen.ip()).map_err(|error| start_errors::no_port(&error))?;
             (held.address, Some(held.datagrams))
         } else {
@@ -175,8 +175,8 @@ impl Node {
             transport: Transport::Tcp { listen, advertise, keyring: plan.keyring.clone(), insecure: plan.is_insecure },
             join: join.clone(),
             is_join_recalled: startup_join_list.is_recalled,
-            had_others: !known.is_empty() || startup_join_list.is_damaged,
-            known: known.iter().map(|known| known.link).collect(),
+            had_others: !saved_members.is_empty() || startup_join_list.is_damaged,
+            known: saved_members.iter().map(|member| member.link).collect(),
             // Small files that the next start reads: the join list, and the cluster's name once it is bootstrapped.
             notes: NoteFiles {
                 at_start: startup_join_list.note.into_iter().collect(),
@@ -222,32 +222,39 @@ impl Node {
         // The first tags say that the node is in no cluster yet. `publish_tags` updates them.
         // `Part::Outside` is the role of a node that does not store the log.
         let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
-        let mut names = node_runtime.join_addresses();
+        let mut join_addresses = node_runtime.join_addresses();
         // A slow name server delays this by two seconds at most. An error means that the node has stopped already.
-        let found = names.wait_for(|names| names.is_complete).await.map(|names| names.clone()).unwrap_or_default();
-        let settings = gossip::GossipSettings {
+        let resolved =
+            join_addresses.wait_for(|list| list.is_complete).await.map(|list| list.clone()).unwrap_or_default();
+        let gossip_settings = gossip::GossipSettings {
             profile: plan.profile,
             listen,
-            join: &found,
-            known: &known,
+            join: &resolved,
+            known: &saved_members,
             keyring: plan.keyring.as_ref(),
             is_insecure: plan.is_insecure,
         };
         // Frees the UDP port just before gossip binds it.
-        drop(reserved);
-        let (membership, events) = gossip::start(&identity, &settings, tags)?;
+        drop(reserved_udp_port);
+        let (membership, events) = gossip::start(&identity, &gossip_settings, tags)?;
         if let (Some(credentials), Some(keyring)) = (credentials, &plan.keyring) {
-            let links = found.addresses.iter().copied().chain(known.iter().map(|known| known.link)).collect();
-            let keep = joining::keep_renewed(credentials, Arc::clone(keyring), membership.clone(), links);
-            service_thread.spawn("the renewal of the certificate", keep);
+            let links =
+                resolved.addresses.iter().copied().chain(saved_members.iter().map(|member| member.link)).collect();
+            let renewal = joining::keep_renewed(credentials, Arc::clone(keyring), membership.clone(), links);
+            service_thread.spawn("the renewal of the certificate", renewal);
         }
         let membership_feed = node_runtime.membership_feed();
         // Tells the actors about the members that this node saved before it restarted.
-        known.iter().for_each(|known| membership_feed.tell(MemberUpdate::Was { node: known.node, link: known.link }));
-        service_thread.spawn("the watch of the join list", gossip::follow_names(names, known, membership.clone()));
+        saved_members
+            .iter()
+            .for_each(|member| membership_feed.tell(MemberUpdate::Was { node: member.node, link: member.link }));
+        service_thread.spawn(
+            "the watch of the join list",
+            gossip::follow_names(join_addresses, saved_members, membership.clone()),
+        );
         // `Sightings` distributes the events of gossip to the streams of `Node::members`.
         let sightings = Arc::new(Sightings::new(&membership));
-        let gossip = gossip::forward_events(
+        let gossip_reader = gossip::forward_events(
             events,
             membership.clone(),
             node_runtime.membership_feed(),
@@ -270,8 +277,9 @@ impl Node {
             alarm_sender.clone(),
         );
         service_thread.spawn("the checks of the voters", voter_checks);
-        let show = gossip::publish_tags(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
-        service_thread.spawn("the update of the gossip tags", show);
+        let tag_updates =
+            gossip::publish_tags(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
+        service_thread.spawn("the update of the gossip tags", tag_updates);
         if let Some(file) = name_file {
             service_thread.spawn(
                 "the writer of the cluster's name",
@@ -353,7 +361,8 @@ impl Node {
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
         service_thread.spawn("the report of a waiting node", waiting::log_until_ready(Arc::downgrade(&node)));
-        service_thread.spawn("the reader of gossip", until_leaving(gossip, Arc::downgrade(&node), fatal.clone()));
+        service_thread
+            .spawn("the reader of gossip", until_leaving(gossip_reader, Arc::downgrade(&node), fatal.clone()));
 
         // Step 7: the ZooKeeper and HTTP servers.
         let certificate = plan.keyring.clone().map(|keyring| (keyring, &plan.hosts));

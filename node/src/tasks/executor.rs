@@ -188,63 +188,74 @@ impl Handlers {
         if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
             work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
         }
+
+        // Register the attempt with the signals that stop it.
         let fence = run.grant.fence;
         work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));
         let ending = StopSignal::from(self.cancel.child_token());
-        let stop = StopSignals { ending: ending.clone(), stop_immediately: self.cancel.child_token() };
-        let stop_immediately = stop.stop_immediately.clone();
-        self.running.lock().insert(fence, stop);
+        let signals = StopSignals { ending: ending.clone(), stop_immediately: self.cancel.child_token() };
+        let stop_immediately = signals.stop_immediately.clone();
+        self.running.lock().insert(fence, signals);
         // The attempt stays in `running`, and can be aborted, until this guard is dropped.
         let registration = RemoveAttemptOnDrop { fence, running: self.running.clone() };
+
+        // Collect what the Tokio task needs, because it cannot borrow `self`.
         let attachments = self.attachments.clone();
-        let owner = run.options.attached_to.zip(attachments.clone());
+        let attached_to = run.options.attached_to.zip(attachments.clone());
         let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
         let log_owner = LogOwner::new(&run.grant.kind, run.options.tenant.as_deref());
         let log = self.logs.as_ref().map(|logs| logs.begin_for(run.grant.attempt, log_owner));
         let reports = Reports::new(log.unwrap_or_default());
         // A guard that closes the attempt's log and reports when it is dropped.
-        let until_end = reports.until_end();
+        let log_guard = reports.until_end();
         let (files, began, is_relayed) = (self.files(), Instant::now(), work.timing.is_some());
         let lease = self.lease.clone();
+
         // The future is large, and without the box tokio would copy it several times.
         let attempt = Box::pin(async move {
             // An external worker may already be running the attempt, and only its handler can tell it to stop. So an
             // ordinary stop does not keep that handler from starting; only `stop_immediately` does.
-            let cancel = if is_relayed { &stop_immediately } else { ending.token() };
+            let prevents_start = if is_relayed { &stop_immediately } else { ending.token() };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
-            let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
+            let Some(client) = prevents_start.run_until_cancelled(client.wait()).await.cloned() else { return };
             // While the handler waits for other tasks through this client, the worker may use its slot.
             let client = client.lending(work.slot.clone());
             let span = if is_tracing {
                 // An attempt that loses its grant meanwhile must not begin.
-                let Some(span) = cancel.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await else {
+                let Some(span) = prevents_start.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await
+                else {
                     return;
                 };
                 span
             } else {
                 AttemptSpan::default()
             };
+
+            // Run the handler.
             let cx =
                 TaskCx::new(&run, cluster, ending, client).under(lease).reporting_to(reports).in_trace(span.exported());
             let end = {
                 let is_brought = work.is_brought;
                 // Each future that takes the work by value would make this task larger by the size of the work.
-                let work = pin!(supervise_handler(work, &cx, run.grant.payload, run.grant.timeout, stop_immediately));
-                // An attached task runs only while its client's session (`owner`) is alive. If that session has already
+                let supervised =
+                    pin!(supervise_handler(work, &cx, run.grant.payload, run.grant.timeout, stop_immediately));
+                // An attached task runs only while its client's session is alive. If that session has already
                 // ended, the handler may not run at all, and the end is `None`.
-                match owner {
+                match attached_to {
                     Some((session, attachments)) if is_brought => {
-                        Some(Box::pin(attachments.resume((session, cx.task()), span.around(work))).await)
+                        Some(Box::pin(attachments.resume((session, cx.task()), span.around(supervised))).await)
                     }
                     Some((session, attachments)) => {
-                        Box::pin(attachments.run((session, cx.task()), cx.cancelled(), span.around(work))).await
+                        Box::pin(attachments.run((session, cx.task()), cx.cancelled(), span.around(supervised))).await
                     }
-                    None => Some(span.around(work).await),
+                    None => Some(span.around(supervised).await),
                 }
             };
+
+            // Release what the attempt held, copy its files, and report its end.
             cx.resources_freed().await;
             // Closes the attempt's log and reports, so that the log is complete when the cluster learns of the end.
-            drop(until_end);
+            drop(log_guard);
             span.end(cx.client(), end.as_ref().and_then(HandlerEnd::outcome));
             let is_command = !is_relayed && run.grant.kind == exec::KIND;
             if let Some(written) = end.as_ref().and_then(|end| end.written_files(&cx, is_command))
@@ -300,6 +311,7 @@ async fn supervise_handler(
     stop_immediately: CancellationToken,
 ) -> HandlerEnd {
     let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
+
     // Resolves when the handler must be dropped: the attempt was cancelled, and its grace period has passed.
     let grace_over = async {
         cx.cancelled().await;
@@ -323,6 +335,7 @@ async fn supervise_handler(
             () = forced_stop => {}
         }
     };
+
     // Resolves at the attempt's time limit, and cancels the attempt with a grace period.
     let time_limit = async {
         // A relayed attempt begins when the program has it, and may have run at another node before.
@@ -331,14 +344,16 @@ async fn supervise_handler(
             None => Duration::ZERO,
         };
         tokio::time::sleep(limit.saturating_sub(already_run)).await;
-        // An attempt that was cancelled before is not late.
-        let is_late = !cx.is_cancelled();
-        if is_late {
+        // An attempt that was cancelled before does not count as timed out.
+        let was_still_running = !cx.is_cancelled();
+        if was_still_running {
             cx.ending().begin(true);
         }
-        is_late
+        was_still_running
     };
-    let (mut has_limit, mut is_late) = (!limit.is_zero(), false);
+
+    // Wait for the handler. The result is `None` if the grace period ends first.
+    let (mut is_limit_pending, mut has_timed_out) = (!limit.is_zero(), false);
     let (mut work, mut grace_over, mut time_limit) = (pin!(work), pin!(grace_over), pin!(time_limit));
     // Reports to the cluster for which other task the handler is waiting. It never resolves.
     let mut waits = pin!(waits::follow_in(cx, || slot.awaited()));
@@ -347,11 +362,15 @@ async fn supervise_handler(
             biased;
             result = &mut work => break Some(result),
             () = &mut grace_over => break None,
-            late = &mut time_limit, if has_limit => (has_limit, is_late) = (false, late),
+            was_still_running = &mut time_limit, if is_limit_pending => {
+                (is_limit_pending, has_timed_out) = (false, was_still_running);
+            }
             never = &mut waits => match never {},
         }
     };
-    if is_late {
+
+    // A timeout is a failure, whatever the handler has returned.
+    if has_timed_out {
         let output = match result {
             Some(Ok(output)) => output,
             Some(Err(error)) => error.into_output(),

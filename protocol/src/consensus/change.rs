@@ -131,17 +131,23 @@ impl Consensus {
         if let Some(why) = self.refuses_proposals(epoch) {
             return Err(why);
         }
+
+        // No earlier change may be in progress.
         let has_committed_own_entry = self.commit.index >= self.noop || is_on(Bug::ChangesTooEarly);
         let (since, conf) = self.confs.last().expect("a leader has a configuration");
         if *since > self.commit.index || !has_committed_own_entry {
             return Err(Drop::Change(ChangeRefusal::UnderWay));
         }
         let joint = enter(conf, target).map_err(Drop::Change)?;
+
+        // Every added voter must be a learner that is caught up.
         let lagging = joint.voters.iter().find(|node| !conf.voters.contains(node) && !self.is_caught_up(conf, **node));
         if let Some(lagging) = lagging {
             return Err(Drop::Change(ChangeRefusal::Behind(*lagging)));
         }
-        let new = ConfState { voters: joint.voters.clone(), ..ConfState::default() };
+
+        // A quorum of the new voters must keep up.
+        let new_conf = ConfState { voters: joint.voters.clone(), ..ConfState::default() };
         // The leader is checked, too: its disk may hang although it still leads, because a quorum of the others commits
         // without it (R9a). `pending_for` is the age of its oldest write that is not durable.
         let keeps_up = |node: NodeId, within: Duration| match node == self.node {
@@ -151,15 +157,16 @@ impl Consensus {
         // `reached` returns the greatest value that a quorum has. Each voter counts as 1 if it keeps up, so the result
         // is 0 unless a quorum does.
         let one_if_keeping_up = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
-        if quorum::reached(&new, one_if_keeping_up) == 0 && !is_on(Bug::ChangesTooEarly) {
+        if quorum::reached(&new_conf, one_if_keeping_up) == 0 && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
         }
+
         // With one or two voters left, one dead node or dead disk would keep the cluster in the joint configuration
         // forever (D4). A voter that is far behind would delay it for a long time, and may die in the meantime.
-        let shrinks = new.voters.len() < conf.voters.len() && new.voters.len() < VOTERS_SAFE;
-        let lately = self.profile.heartbeat * 2;
-        let is_healthy = |node| keeps_up(node, lately) && (node == self.node || self.is_close(node));
-        if shrinks && !new.voters.iter().all(|node| is_healthy(*node)) && !is_on(Bug::ChangesTooEarly) {
+        let shrinks_below_safe = new_conf.voters.len() < conf.voters.len() && new_conf.voters.len() < VOTERS_SAFE;
+        let two_heartbeats = self.profile.heartbeat * 2;
+        let is_healthy = |node| keeps_up(node, two_heartbeats) && (node == self.node || self.is_close(node));
+        if shrinks_below_safe && !new_conf.voters.iter().all(|node| is_healthy(*node)) && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
         }
         #[cfg(feature = "mutants")]

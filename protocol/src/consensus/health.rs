@@ -86,6 +86,8 @@ impl Consensus {
     /// Starts a leadership transfer if this leader is slow and another node can take over. Called with every heartbeat.
     pub(super) fn check_health(&mut self, effects: &mut Vec<Effect>) {
         let profile = self.profile;
+
+        // Measure the three signs, and judge the worst one.
         let disk_timeouts = if mutants::is_on(mutants::Bug::SlowDiskDeposes) { 0 } else { DISK_TIMEOUTS };
         let disk = self.pending_for().saturating_sub(profile.election_timeout * disk_timeouts);
         let links = self.now.since(self.quorum_contact()).saturating_sub(profile.heartbeat);
@@ -95,21 +97,25 @@ impl Consensus {
         if !self.health.judge(self.now, worst, &profile) || !self.may_hand_over() {
             return;
         }
+
         let (last, durable, commit) = (self.log.last().index, self.log.durable(), self.commit.index);
         // An election takes three disk syncs, during which no session is renewed. So the leader starts one only if the
         // other disks are fast, or if its own disk has hung for so long that it must give up its role anyway.
         let is_quorum_fast =
             self.health.commit_time <= profile.election_timeout / 2 || mutants::is_on(mutants::Bug::LeavesSlowQuorum);
-        let is_hung = self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUTS;
-        let can_elect = (is_quorum_fast && commit > durable) || (is_hung && self.may_others_form_quorum());
-        let (is_fit, span): (&dyn Fn(&FollowerProgress) -> bool, _) = match symptom {
+        let is_disk_hung = self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUTS;
+        let others_commit_alone = commit > durable;
+        let can_elect = (is_quorum_fast && others_commit_alone) || (is_disk_hung && self.may_others_form_quorum());
+
+        // The symptom decides which followers may take over, and which delay is reported as the cause.
+        let (may_take_over, delay): (&dyn Fn(&FollowerProgress) -> bool, _) = match symptom {
             // The target needs a disk that works, and so do its voters: they hold entries that this disk lacks.
             Symptom::Disk => (&|peer| can_elect && peer.matched > durable, self.pending_for()),
             Symptom::Links | Symptom::Timer => (&|peer| peer.matched == last, worst),
         };
-        if let Some(transfer_target) = self.transfer_target_among(is_fit) {
+        if let Some(transfer_target) = self.transfer_target_among(may_take_over) {
             self.health.last_transfer_at = Some(self.now);
-            self.begin_transfer(transfer_target, HandOverCause::Slow(symptom, span), effects);
+            self.begin_transfer(transfer_target, HandOverCause::Slow(symptom, delay), effects);
         }
     }
 

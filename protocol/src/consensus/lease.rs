@@ -97,13 +97,18 @@ impl Consensus {
         if self.reads.is_empty() {
             return;
         }
+
         // The reads that arrived up to this time are confirmed, because a quorum has answered a later message.
         let confirmed_until = if is_on(Bug::ReadsByOldRounds) { self.now } else { self.quorum_ack() };
+
+        // Once the no-op is committed, the reads that arrived before that get their index.
         if self.commit.index >= self.noop {
             let commit = self.commit.index;
             let without_index = self.reads.iter_mut().rev().take_while(|read| read.index.is_none());
             without_index.for_each(|read| read.index = Some(commit));
         }
+
+        // Answer the reads that are ready. Another node waits for the index to be applied on its own side.
         let applied = self.applied;
         let is_ready = |read: &mut PendingRead| {
             let is_for_other_node = matches!(read.asker, Asker::Node(..));
@@ -113,10 +118,14 @@ impl Consensus {
             let index = read.index.expect("a read is ready only with its index");
             self.answer_read(read.asker, index, effects);
         }
-        let newest_read = self.reads.back().map_or(Nanos(0), |read| read.at);
+
+        // Start a round of heartbeats if the remaining reads need one.
+        let newest_read_at = self.reads.back().map_or(Nanos(0), |read| read.at);
         // Only one round is in flight at a time. It has ended when a quorum has answered it.
         let is_round_over = self.read_round <= confirmed_until;
-        if newest_read > confirmed_until && is_round_over && newest_read > self.read_round {
+        let has_unconfirmed_read = newest_read_at > confirmed_until;
+        let has_read_since_round = newest_read_at > self.read_round;
+        if has_unconfirmed_read && is_round_over && has_read_since_round {
             self.read_round = self.now;
             self.heartbeat_all(effects);
         }

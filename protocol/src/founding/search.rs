@@ -210,37 +210,41 @@ impl SearchState {
     /// Returns true if a message has no effect when it arrives, now or later. That can be decided because promises only
     /// grow, an accepted genesis stays, and no two attempts have the same ballot.
     fn is_spent(&self, wire: &MessageInNetwork) -> bool {
-        let (from, to) = (self.node(wire.from), self.node(wire.to));
+        let (sender, receiver) = (self.node(wire.from), self.node(wire.to));
         let awaits_promises = |node: &Founding, ballot| node.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
         // A founder that has not accepted a genesis counts the nodes that have.
         let counts_acceptances = |founder: &Founding| founder.is_founder() && founder.genesis.is_none();
         // True if the news of a higher ballot can still affect this founder.
         let may_be_outbid = |node: &Founding, ballot| {
             let mut geneses = node.genesis.iter().chain(&node.proposal);
-            counts_acceptances(node) || node.is_founder() && geneses.any(|genesis| genesis.ballot == ballot)
+            counts_acceptances(node) || (node.is_founder() && geneses.any(|genesis| genesis.ballot == ballot))
         };
+
         // A request is spent only if it cannot change its receiver, and if the reply cannot change its sender either.
         match &wire.message {
             Message::Found { ballot, .. } => {
-                let is_free = to.genesis.is_none();
-                let changes = is_free && *ballot > to.promised;
-                !(changes || awaits_promises(from, *ballot) || is_free && may_be_outbid(from, *ballot))
+                let has_no_genesis = receiver.genesis.is_none();
+                let raises_promise = has_no_genesis && *ballot > receiver.promised;
+                !(raises_promise
+                    || awaits_promises(sender, *ballot)
+                    || (has_no_genesis && may_be_outbid(sender, *ballot)))
             }
             Message::FoundReply { ballot, answer } => match answer {
                 FoundAnswer::Clean(node) => {
-                    !to.bid.as_ref().is_some_and(|bid| bid.ballot == *ballot && !bid.clean.contains(node))
+                    !receiver.bid.as_ref().is_some_and(|bid| bid.ballot == *ballot && !bid.clean.contains(node))
                 }
-                FoundAnswer::Promised(_) => !awaits_promises(to, *ballot) && !may_be_outbid(to, *ballot),
-                FoundAnswer::Member { .. } | FoundAnswer::Mismatch { .. } => !awaits_promises(to, *ballot),
+                FoundAnswer::Promised(_) => !awaits_promises(receiver, *ballot) && !may_be_outbid(receiver, *ballot),
+                FoundAnswer::Member { .. } | FoundAnswer::Mismatch { .. } => !awaits_promises(receiver, *ballot),
             },
-            Message::Genesis(genesis) => match &to.genesis {
-                Some(_) => !counts_acceptances(from),
+            Message::Genesis(genesis) => match &receiver.genesis {
+                Some(_) => !counts_acceptances(sender),
                 None => {
-                    let takes = genesis.voters.contains(&to.config.node) && genesis.ballot >= to.promised;
-                    !takes && !may_be_outbid(from, genesis.ballot)
+                    let would_accept =
+                        genesis.voters.contains(&receiver.config.node) && genesis.ballot >= receiver.promised;
+                    !would_accept && !may_be_outbid(sender, genesis.ballot)
                 }
             },
-            Message::GenesisReply { .. } => !counts_acceptances(to),
+            Message::GenesisReply { .. } => !counts_acceptances(receiver),
             Message::Established(_) | Message::Leads { .. } | Message::Removed => unreachable!("nobody leads here"),
         }
     }

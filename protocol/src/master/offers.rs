@@ -95,23 +95,28 @@ impl Master {
         }
         self.has_faults_to_note = false;
         self.note_faults_at = now + self.profile.renewal;
+
+        // Compare the current report about each worker with the one in its recorded offer.
         let at = self.clock.time(now);
-        let (mut reports, mut changed) = (self.faults.failing(at), Vec::new());
+        let (mut reports, mut updates) = (self.faults.failing(at), Vec::new());
         let records_scopes = self.records_scopes();
-        let is_recorded = |scope: &FailingScope| *scope != FailingScope::default() && records_scopes;
+        let should_record = |scope: &FailingScope| *scope != FailingScope::default() && records_scopes;
         for (&node, worker) in self.workers.iter() {
             let Some(session) = &worker.session else { continue };
             let report = reports.remove(&node);
             let failing_submitter = report.as_ref().and_then(|report| report.submitter.clone());
             let (failing, scope) = report.map(|report| (report.failing, report.scope)).unzip();
-            let (failing, failing_scope) = (failing.map(Box::new), scope.filter(is_recorded).map(Box::new));
+            let (failing, failing_scope) = (failing.map(Box::new), scope.filter(should_record).map(Box::new));
+
             // Two reports count as the same if they began at the same time, and have the same scope and submitter.
-            let is_same = session.offer.failing.as_ref().map(|it| it.since) == failing.as_ref().map(|it| it.since);
-            let recorded = (&session.offer.failing_scope, &session.offer.failing_submitter);
-            if is_same && recorded == (&failing_scope, &failing_submitter) {
+            let has_same_start =
+                session.offer.failing.as_ref().map(|it| it.since) == failing.as_ref().map(|it| it.since);
+            let recorded_origin = (&session.offer.failing_scope, &session.offer.failing_submitter);
+            if has_same_start && recorded_origin == (&failing_scope, &failing_submitter) {
                 continue;
             }
-            // An opening would revive a session that is about to end.
+
+            // An opening would revive a session that is about to end, so try again later.
             if worker.present(at).is_none() || self.endings.get(&session.session).is_some() {
                 self.has_faults_to_note = true;
                 continue;
@@ -121,14 +126,16 @@ impl Master {
             let log_line = offer.failing_in_words().unwrap_or_else(|| format!("{} gets all tasks again", offer.label));
             if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
                 let (incarnation, outside) = (session.incarnation, worker.outside());
-                changed.push((
+                updates.push((
                     node,
                     SessionChange { incarnation, offer, outside, sent: None, at },
                     format!("{node}: {log_line}"),
                 ));
             }
         }
-        for (node, opening, log_line) in changed {
+
+        // Record the offers that have changed.
+        for (node, opening, log_line) in updates {
             effects.note(log_line);
             self.decide_opening(node, opening);
         }

@@ -121,21 +121,26 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
     if !candidates.has_room() {
         return PlacementPlan::default();
     }
+
+    // Suspects go first, because each needs a worker at which nothing else is starting.
     let mut placements = isolate(cluster, &mut candidates, limit);
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
+
+    // Merge the queues of the ready tasks into one order.
     let (queues, mut searches) = ready_queues(&mut candidates, turns);
     if !searches.may_have_room(&mut candidates) {
         return PlacementPlan { placements, ..PlacementPlan::default() };
     }
     let (mut order, mut overtaking) = (PlacementOrder::with_capacity(queues.len()), Overtaking::default());
-    for (class, number, tasks) in queues {
-        order.add(class, number, tasks, turns);
+    for (class, search_number, tasks) in queues {
+        order.add(class, search_number, tasks, turns);
         // Reading the next task of a queue costs a search. If no worker is free, that is useful only for a task that
         // could make an earmark.
-        if class.requirements.resources.is_empty() && !searches.has_room(number, &mut candidates) {
-            order.close(number);
+        if class.requirements.resources.is_empty() && !searches.has_room(search_number, &mut candidates) {
+            order.close(search_number);
         }
     }
+
     // Take the tasks in their order. A task gets a worker unless it would overtake a larger task there, which then
     // earmarks that worker. If a task finds no worker, its queue is closed, unless a later task with a shorter time
     // limit may still fit.
@@ -150,6 +155,8 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
             searches.close(next.search);
             continue;
         }
+
+        // A task that may backfill needs a search that knows its time limit.
         let may_backfill = cluster.live_tasks.has_time_limits()
             && !next.class.requirements.resources.is_empty()
             && candidates.may_cover(next.class.requirements);
@@ -157,20 +164,23 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
             next.class.time_limit = cluster.live_tasks.time_limit(next.task, next.priority, next.class.requirements);
             searches.adapt(next.search, next.class);
         }
+
+        // Pick a worker, and pick again whenever a larger task earmarks the chosen one.
         let mut search = searches.get(next.search, &mut candidates);
-        let mut pick = |candidates: &mut Candidates<'_>| {
+        let mut pick_worker = |candidates: &mut Candidates<'_>| {
             pick(search.as_mut()?, next.task, || order.rivals_of(next.class.requirements), candidates)
         };
-        let mut picked = pick(&mut candidates);
-        let found_worker = picked.is_some();
-        while picked.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
+        let mut chosen_worker = pick_worker(&mut candidates);
+        let first_pick_succeeded = chosen_worker.is_some();
+        while chosen_worker.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
             // An earmark for the oldest task uses up its turn.
             if order.has_mixed_priorities() && turns.is_for_the_oldest() {
                 turns.count();
             }
-            picked = pick(&mut candidates);
+            chosen_worker = pick_worker(&mut candidates);
         }
-        if let Some(node) = picked {
+
+        if let Some(node) = chosen_worker {
             placements.push(TaskPlacement::take(
                 &mut candidates,
                 node,
@@ -200,8 +210,9 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 searches.close(next.search);
             }
         }
+
         // Only a grant or an earmark can have filled the last worker.
-        if found_worker && !searches.may_have_room(&mut candidates) {
+        if first_pick_succeeded && !searches.may_have_room(&mut candidates) {
             break;
         }
     }
@@ -243,32 +254,41 @@ fn ready_queues<'a>(
     turns: &mut FairTurns,
 ) -> (Vec<ReadyQueue<'a>>, WorkerSearches<'a>) {
     let ready = candidates.cluster_view().live_tasks.ready(&candidates.sample_offers(), turns.begin());
-    let (count, _) = ready.size_hint();
-    let (mut queues, mut searches, mut number) = (Vec::with_capacity(count), WorkerSearches::new(count), 0);
+    let (class_count, _) = ready.size_hint();
+    let (mut queues, mut searches, mut search_number) =
+        (Vec::with_capacity(class_count), WorkerSearches::new(class_count), 0);
     // The task classes of tenants with otherwise equal requirements are adjacent, and a pass visits only a limited
-    // number of such tenants. `last` is the last task class, and `tenants` counts such tenants in a row.
-    let (mut last, mut tenants): (Option<TaskClassRef<'_>>, usize) = (None, 0);
+    // number of such tenants. `previous` is the task class before the current one.
+    let (mut previous, mut tenants_in_a_row): (Option<TaskClassRef<'_>>, usize) = (None, 0);
     // `last_visited_tenants` has the last visited tenant of each list that may have more tenants than one placement
     // visits. The next placement continues there.
     let (mut last_visited_tenants, mut has_seen_returned) = (Vec::new(), false);
     for (class, tasks) in ready {
-        let is_like_last = last.is_some_and(|last| last.requirements.is_like(class.requirements));
-        let is_same_tenant = || last.is_some_and(|last| last.requirements.tenant == class.requirements.tenant);
+        // Count the tenants, to find the one at which this pass stops.
+        let is_like_previous = previous.is_some_and(|previous| previous.requirements.is_like(class.requirements));
+        let is_same_tenant =
+            || previous.is_some_and(|previous| previous.requirements.tenant == class.requirements.tenant);
         // Tasks with and without an attempt are two separate lists, and each can have too many tenants.
         let is_new_list = !has_seen_returned && matches!(tasks, ReadyTasks::Returned(_));
         has_seen_returned |= is_new_list;
-        tenants = if is_like_last && !is_new_list { tenants + usize::from(!is_same_tenant()) } else { 1 };
-        if tenants == Requirements::TENANTS_VISITED {
+        tenants_in_a_row =
+            if is_like_previous && !is_new_list { tenants_in_a_row + usize::from(!is_same_tenant()) } else { 1 };
+        if tenants_in_a_row == Requirements::TENANTS_VISITED {
             last_visited_tenants.push(class.requirements.tenant.as_str());
         }
-        let shares_search =
-            last.is_some_and(|last| is_like_last && last.shares_search_with(class, candidates.cluster_view().faults));
+
+        // Reuse the worker search of the previous class if both can use the same workers.
+        let shares_search = previous.is_some_and(|previous| {
+            is_like_previous && previous.shares_search_with(class, candidates.cluster_view().faults)
+        });
         if !shares_search {
-            number = searches.add(class);
+            search_number = searches.add(class);
         }
-        last = Some(class);
-        if !class.requirements.resources.is_empty() || searches.get(number, candidates).is_some() {
-            queues.push((class, number, tasks));
+        previous = Some(class);
+
+        // A class with resources stays even if no worker can take it now, because it may make an earmark.
+        if !class.requirements.resources.is_empty() || searches.get(search_number, candidates).is_some() {
+            queues.push((class, search_number, tasks));
         }
     }
     turns.move_on(last_visited_tenants.into_iter());

@@ -51,19 +51,20 @@ impl Replica {
         }
         // True if consensus has refused the last entry. Its renewals are still unrecorded then, and must not cause an
         // endless loop.
-        let mut is_refused = false;
+        let mut was_last_entry_refused = false;
         loop {
-            let has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
+            let log_has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
             let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
             // The next entry waits until the last one is on some disk, and under load briefly for its commit.
             let is_store_busy = is_on_no_disk || self.gathering.is_waiting();
             // Session renewals that the log does not record yet justify an entry even if there are no other commands.
-            let has_renewals = self.renewals.has_unrecorded() && !is_store_busy && !is_refused;
-            if !has_renewals && !self.batch.is_ready(is_store_busy, has_room) {
+            let are_renewals_due = self.renewals.has_unrecorded() && !is_store_busy && !was_last_entry_refused;
+            if !are_renewals_due && !self.batch.is_ready(is_store_busy, log_has_room) {
                 return;
             }
+
             // While the log is full, an entry contains no submissions, so it needs no early grants.
-            if has_room {
+            if log_has_room {
                 if let (Some(epoch), Some(tasks)) = (self.mastering, self.early_grants.ask(now)) {
                     effects.local.push(LocalInput::Master(master::Input::Submitting { epoch, tasks }));
                 }
@@ -71,18 +72,22 @@ impl Replica {
                     return;
                 }
             }
+
+            // Propose one entry.
             let EntryContents { payload, commands, proposed, ttls } =
-                self.batch.take(self.date_command(), self.renewals.command(), has_room);
+                self.batch.take(self.date_command(), self.renewals.command(), log_has_room);
             let context = self.context();
             self.proposed.insert(context, proposed);
-            let (epoch, previous) = (self.consensus.epoch(), self.consensus.last().index);
+            let (epoch, index_before) = (self.consensus.epoch(), self.consensus.last().index);
             self.step_consensus(now, consensus::Input::Propose { context, epoch, payload }, effects);
-            let last = self.consensus.last().index;
-            is_refused = last == previous;
-            if !is_refused {
-                self.renewals.on_appended(last, ttls, self.consensus.applied(), &self.state);
+
+            // Consensus has accepted the entry if the log has grown.
+            let index_after = self.consensus.last().index;
+            was_last_entry_refused = index_after == index_before;
+            if !was_last_entry_refused {
+                self.renewals.on_appended(index_after, ttls, self.consensus.applied(), &self.state);
             }
-            self.gathering.on_proposed(now, last, commands);
+            self.gathering.on_proposed(now, index_after, commands);
         }
     }
 

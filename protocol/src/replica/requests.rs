@@ -91,6 +91,7 @@ impl Replica {
         body: RequestBody,
         effects: &mut Effects,
     ) {
+        // Turn the request into a command. A request that needs none, or is refused, returns early.
         let command = match body {
             RequestBody::Register { ttl } if self.state.is_worker(waiter.origin.node) => {
                 Command::RegisterWorker { ttl, worker: waiter.origin.node }
@@ -116,17 +117,18 @@ impl Replica {
             RequestBody::Write { session, .. } if !self.may_use(waiter.origin.node, session) => {
                 // The id of a session is the revision that opened it. So a session with a greater id than the present
                 // revision may be in an entry that this node has not applied yet.
-                let is_known = session.0 <= self.state.revision().0;
-                let denied = if is_known { Ok(Answer::Refused(Refused::SessionExpired)) } else { Err(Denied::Busy) };
-                return self.respond(waiter, denied, effects);
+                let is_opening_applied = session.0 <= self.state.revision().0;
+                let response =
+                    if is_opening_applied { Ok(Answer::Refused(Refused::SessionExpired)) } else { Err(Denied::Busy) };
+                return self.respond(waiter, response, effects);
             }
             // `Proven` means that the node's process is certainly dead. The master ends the session of a node, because
             // it must take back the node's attempts in the correct order. If this message is lost, the session expires.
             RequestBody::Write {
-                operation: Operation::EndSession { session: ended, cause: ClientEnd::Proven },
+                operation: Operation::EndSession { session: dead_session, cause: ClientEnd::Proven },
                 ..
-            } if self.state.is_node_session(ended) => {
-                effects.local.push(LocalInput::Master(master::Input::Proof { session: ended }));
+            } if self.state.is_node_session(dead_session) => {
+                effects.local.push(LocalInput::Master(master::Input::Proof { session: dead_session }));
                 return self.respond(waiter, Ok(Answer::Ok), effects);
             }
             RequestBody::Write { session, seq, first_incomplete, operation } => {
@@ -154,25 +156,28 @@ impl Replica {
             RequestBody::Read { query, .. } => return self.read(now, waiter, query, effects),
             RequestBody::HandOver { to, epoch } => return self.on_hand_over(now, waiter, to, epoch, effects),
         };
+
         // `since` is the first cluster version that has this command.
         let (version, needed) = (self.state.version(), command.since());
         if version < needed {
             let why = format!("the cluster has version {version}, and this needs {needed}: upgrade all nodes first");
             return self.respond(waiter, Ok(Answer::Refused(Refused::Invalid(why))), effects);
         }
-        let request = match &command {
+
+        // Add the command to the batch. If it does not fit, forget its early grants and tell the client.
+        let session_and_seq = match &command {
             Command::Client { session, seq, .. } => Some((*session, *seq)),
             _ => None,
         };
         let Err(full) = self.batch.push(command, Some(waiter), self.state.version()) else { return };
-        if let Some((session, seq)) = request {
+        if let Some((session, seq)) = session_and_seq {
             self.early_grants.forget(session, seq);
         }
-        let denied = match full {
+        let response = match full {
             batch::Full::Batch => Err(Denied::Busy),
             batch::Full::Command { len, limit } => Ok(Answer::Refused(Refused::TooLarge { len, limit })),
         };
-        self.respond(waiter, denied, effects);
+        self.respond(waiter, response, effects);
     }
 
     /// Attaches a repeated request to its earlier copy, if that copy has not been applied yet. A second copy in the log

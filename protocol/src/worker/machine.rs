@@ -419,15 +419,17 @@ impl Worker {
 
     fn on_dispatch(&mut self, now: Nanos, grant: Grant, options: PackedOptions, effects: &mut Effects) {
         let (fence, attempt) = (grant.fence, grant.attempt);
-        let has_session = self.session.is_some_and(|session| session.id == grant.session);
+        let is_for_current_session = self.session.is_some_and(|session| session.id == grant.session);
         // A known fence may have been dispatched here before, so its attempt must not start again.
-        let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
-        if !has_session && !is_known {
+        let is_fence_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
+        if !is_for_current_session && !is_fence_known {
             // Either the response about our session is lost or in flight; then the master dispatches this again after
             // the next answer. Or the grant is for an earlier process of this node, which may have started it.
             return;
         }
         self.seen = self.seen.max(fence);
+
+        // A repeated dispatch starts nothing. If its attempt has ended, the result is sent again.
         if self.attempts.running().contains_key(&fence) {
             return;
         }
@@ -438,14 +440,18 @@ impl Worker {
             );
             return;
         }
+
+        // Decide whether the new attempt can start here.
         let has_handler = self.has_handler(&grant.kind);
         // The master may have granted it before it heard that the program for this kind is gone, or that the kind is
         // withheld.
         let is_kind_withdrawn = (!has_handler && self.shares.is_some()) || self.withheld.contains(&grant.kind);
         // A worker that is shutting down accepts only tasks that its waiting parents may need.
         let is_depth_accepted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);
-        let may_start =
-            is_depth_accepted && self.has_room(grant.delivery, options.depth()) && !is_known && !is_kind_withdrawn;
+        let may_start = is_depth_accepted
+            && self.has_room(grant.delivery, options.depth())
+            && !is_fence_known
+            && !is_kind_withdrawn;
         let gpus = options.gpus_of(attempt.number);
         // Hand the attempt back if it may not start, or if its resources are not free. The master may have chosen GPUs
         // that are in use here; `review_gpus` then puts that into the offer.
@@ -459,10 +465,11 @@ impl Worker {
             self.report(fence, attempt, outcome, effects);
             return;
         }
+
         // The executor stops the attempt in time and reports its output. This later deadline applies only if the
         // executor reports nothing.
-        let is_timed = !grant.timeout.is_zero() && !self.is_outside;
-        let deadline = if is_timed { now + grant.timeout + LAST_WORDS } else { Nanos::NEVER };
+        let has_deadline = !grant.timeout.is_zero() && !self.is_outside;
+        let deadline = if has_deadline { now + grant.timeout + LAST_WORDS } else { Nanos::NEVER };
         // All slots, including the lent ones, are taken. So this is a prefetched attempt, which has to wait for one.
         if self.prefetch.is_expected() && self.running() >= self.slots_with(self.lent) as usize {
             self.prefetch.queue(now, fence);

@@ -116,6 +116,7 @@ impl Keys {
         context: &WriteContext<'_>,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<(), Refused> {
+        // Check the request, the permissions and the precondition.
         let key = put.written_key(revision);
         check_key(&key)?;
         check_size(put.value.len(), MAX_VALUE)?;
@@ -127,14 +128,19 @@ impl Keys {
             self.require_open(&key, Permissions::DELETE)?;
         }
         expected(put.expect, old.map_or(Revision(0), |old| old.modified))?;
+
+        // Build the new value and its attributes.
         let created = old.map_or(revision, |old| old.created);
         let expires = put.ttl.map(|ttl| context.time + ttl);
         let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
-        let writing = &mut PathWrite { revision, time: context.time, changes };
+        let path_write = &mut PathWrite { revision, time: context.time, changes };
         // A plain write gives the key a real value, not ZooKeeper's null, and ends any automatic removal that the tree
         // had set for it.
-        let plain = || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, writing) };
-        let attributes = self.has_tree().then(plain);
+        let plain_attributes =
+            || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, path_write) };
+        let attributes = self.has_tree().then(plain_attributes);
+
+        // Check the quota and the limits of the owner.
         self.check_room(&key, weight(&key, &value, attributes.as_ref()), context)?;
         if let Some(owner) = put.owner {
             context.clients.require(owner)?;
@@ -146,7 +152,8 @@ impl Keys {
                 return Err(Refused::Quota(format!("a session owns {MAX_OWNED} keys of {limit} KiB together at most")));
             }
         }
-        self.store(key.into(), value, attributes, writing);
+
+        self.store(key.into(), value, attributes, path_write);
         Ok(())
     }
 

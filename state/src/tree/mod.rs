@@ -99,21 +99,25 @@ impl State {
         batch.connection.map_or(Ok(()), |connection| self.require_current(connection))?;
         self.keys.ensure_root(batch.date, self.time);
         let (passwords, limits) = (self.passwords.clone(), TreeLimits::of(self.version));
-        self.write_keys(changes, |keys, context, step| {
-            let transact = |steps: &Vec<TreeStep>| {
+        // `constraints` has the data that a write is checked against, such as quotas and sessions. `effects` has the
+        // revision counter, and collects the changes that this command emits.
+        self.write_keys(changes, |keys, constraints, effects| {
+            let transact = |transaction: &Vec<TreeStep>| {
                 // An empty transaction is a read point: the gateway gets a copy of the tree as it is between two
                 // writes.
-                if let Some(connection) = batch.connection.filter(|_| steps.is_empty()) {
-                    let tree = Box::new(Tree::new(keys.clone(), passwords.clone(), *step.revision));
-                    step.changes.push(ClusterChange::Tree(TreeChange::ReadPoint { connection, tree }));
+                if let Some(connection) = batch.connection.filter(|_| transaction.is_empty()) {
+                    let tree = Box::new(Tree::new(keys.clone(), passwords.clone(), *effects.revision));
+                    effects.changes.push(ClusterChange::Tree(TreeChange::ReadPoint { connection, tree }));
                 }
-                keys.transact_tree(steps, &batch.caller, (context, limits), step)
+                keys.transact_tree(transaction, &batch.caller, (constraints, limits), effects)
             };
             let results = batch.transactions.iter().map(transact).collect();
-            Ok(TreeResults { results, revision: *step.revision })
+            Ok(TreeResults { results, revision: *effects.revision })
         })
     }
 
+    /// Writes keys that were copied from another system, such as ZooKeeper, and returns the revision of that write. The
+    /// cluster's revision jumps past `import.above`, so that it is greater than all numbers of the other system.
     fn import(&mut self, import: &TreeImport, changes: &mut Vec<ClusterChange>) -> Result<Revision, Refused> {
         if import.above > MAX_IMPORTED_REVISION {
             let above = import.above;
@@ -121,8 +125,8 @@ impl State {
         }
         self.keys.ensure_root(import.date, self.time);
         let (revision, limits) = (self.revision.max(import.above).next(), TreeLimits::of(self.version));
-        self.write_keys(changes, |keys, context, step| {
-            keys.import(&import.keys, revision, (context, limits), step.changes)
+        self.write_keys(changes, |keys, constraints, effects| {
+            keys.import(&import.keys, revision, (constraints, limits), effects.changes)
         })?;
         self.revision = revision;
         Ok(revision)

@@ -116,40 +116,47 @@ async fn exchange(
     turn: HandshakeTurn,
 ) -> io::Result<Option<(HelloStream, Hello, Hello)>> {
     stream::tune(&stream)?;
-    let mut first = [0; 4];
-    let peeked = stream.peek(&mut first).await?;
-    if peeked == 0 {
+    let mut first_bytes = [0; 4];
+    let peeked_len = stream.peek(&mut first_bytes).await?;
+    if peeked_len == 0 {
         return Ok(None);
     }
     if !turn.wait().await {
         shared.table.common.counters.count(Dropped::Stranger);
         return Ok(None);
     }
-    if peeked == first.len() {
+
+    // Serve everything that is not a hello.
+    if peeked_len == first_bytes.len() {
         let exchanges = &shared.exchanges;
-        match first {
+        match first_bytes {
             credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
             files::MAGIC => return exchanges.files.accept(shared, stream).await.map(|()| None),
             output::MAGIC | output::VIEW_MAGIC => return exchanges.logs.accept(shared, stream).await.map(|()| None),
             stored::MAGIC => return exchanges.stored.accept(shared, stream).await.map(|()| None),
-            _ if redirect(shared, &mut stream, from, first).await? => return Ok(None),
+            _ if redirect(shared, &mut stream, from, first_bytes).await? => return Ok(None),
             _ => {}
         }
     }
+
+    // Read the caller's hello.
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let theirs: Hello = hello::read(&mut stream).await?;
     let ours = shared.hello();
+
     // The checks, in order: the certificate matches the hello, the two roles may have a link, the two hellos are
     // compatible, no later incarnation of that node is linked, and the caller is no copy of a running node.
-    let untrusted = stream.contradicts(&theirs).or_else(|| shared.refuse_role(&theirs));
-    if let Some(why @ (Refusal::Untrusted { .. } | Refusal::Removed)) = &untrusted {
+    let trust_refusal = stream.contradicts(&theirs).or_else(|| shared.refuse_role(&theirs));
+    if let Some(why @ (Refusal::Untrusted { .. } | Refusal::Removed)) = &trust_refusal {
         shared.log_refusal(from, why.to_string());
     }
     let mut refusal =
-        untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie)).or_else(|| known_as_newer(shared, &theirs));
+        trust_refusal.or_else(|| ours.refusal(&theirs, &shared.cookie)).or_else(|| known_as_newer(shared, &theirs));
     if refusal.is_none() {
         refusal = shared.refuse_copy(&theirs, from).await;
     }
+
+    // Respond, and let the caller decide whether the connection becomes a link.
     let may_link = refusal.is_none() && theirs.node != ours.node;
     hello::write(&mut stream, &Answer { hello: ours.clone(), refusal }).await?;
     // A process that has dialled itself gets the response, but no link.

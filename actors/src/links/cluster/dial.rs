@@ -163,8 +163,8 @@ fn next_action(shared: &SharedLinkState, addr: SocketAddr, dialler_id: u64) -> D
     }
 }
 
-/// Waits for `pause`, or until a node that claims to listen at `addr` has made a link to this one. Only an answer from
-/// that address proves the claim. A false claim shortens only one pause.
+/// Waits for `pause` before a dial. The wait ends early if a new link appears whose peer claims to listen at `addr`,
+/// because a dial will then probably succeed. The claim may be false, so a link that exists already shortens no pause.
 pub(super) async fn wait(
     shared: &SharedLinkState,
     addr: SocketAddr,
@@ -172,7 +172,8 @@ pub(super) async fn wait(
     changes: &mut watch::Receiver<u64>,
 ) {
     let is_claimed = || shared.table.has_link_to(addr);
-    if is_claimed() {
+    let was_claimed_before = is_claimed();
+    if was_claimed_before {
         return sleep(pause).await;
     }
     let linked = async { while !is_claimed() && changes.changed().await.is_ok() {} };
@@ -208,45 +209,50 @@ async fn shake_hands(
         Ok(exchanged) => exchanged,
         Err(error) => {
             let Some(why) = hello::refusal(&error) else { return DialOutcome::Busy };
-            shared.refused(addr, why);
+            shared.report_refusal(addr, why);
             return DialOutcome::INVALID;
         }
     };
-    let theirs = answer.hello;
+    let (theirs, their_objection) = (answer.hello, answer.refusal);
+
     // The certificate of the other side must belong to the process that its hello names.
     if let Some(why) = stream.contradicts(&theirs) {
-        shared.refused(addr, why);
+        shared.report_refusal(addr, why);
         return DialOutcome::INVALID;
     }
     // A refusal by a worker, which has joined with a token and lacks the secret, is not reported. Some kinds of refusal
     // make this node stop, and a worker must not be able to cause that.
-    let is_unwanted = answer.refusal.is_some() || shared.refuse_role(&theirs).is_some();
-    if theirs.role == LinkRole::Worker && ours.role.is_node() && is_unwanted {
+    let either_side_objects = their_objection.is_some() || shared.refuse_role(&theirs).is_some();
+    if theirs.role == LinkRole::Worker && ours.role.is_node() && either_side_objects {
         return DialOutcome::Foreign;
     }
+
     // This process has dialled its own address.
     if theirs.node == ours.node && theirs.incarnation == ours.incarnation {
         return DialOutcome::Settled(theirs.node);
     }
     // Another process has the id of this node.
     if theirs.node == ours.node && theirs.cluster_name == ours.cluster_name {
-        shared.refused(addr, shared.refuse_double(&theirs, addr));
+        shared.report_refusal(addr, shared.refuse_double(&theirs, addr));
         return DialOutcome::INVALID;
     }
+
     // A refusal is worded from the view of the side that found it. So our own is preferred to the one in the response.
     // The `cookie` is a hash of the cluster's name and secret.
-    let why = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs)).or(answer.refusal);
-    let why = why.or_else(|| other_node(shared, addr, theirs.node));
-    if let Some(why) = why {
+    let our_objection = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs));
+    let objection = our_objection.or(their_objection).or_else(|| unexpected_node(shared, addr, theirs.node));
+    if let Some(why) = objection {
         let is_foreign = matches!(why, Refusal::OtherCluster { .. });
-        shared.refused(addr, why);
+        shared.report_refusal(addr, why);
         return if is_foreign { DialOutcome::Foreign } else { DialOutcome::INVALID };
     }
     // The other process is a copy if an earlier process of the same node is still alive at another address.
     if let Some(why) = shared.refuse_copy(&theirs, addr).await {
-        shared.refused(addr, why);
+        shared.report_refusal(addr, why);
         return DialOutcome::INVALID;
     }
+
+    // Neither side objects. Decide between this connection and an existing link.
     let node = theirs.node;
     // The `Decision` is written while this lock is held. It is a few bytes on an idle stream, so no peer can make that
     // write block.
@@ -261,11 +267,13 @@ async fn shake_hands(
     if hello::write(&mut stream, &Decision::Link).await.is_err() {
         return DialOutcome::INVALID;
     }
+
+    // The connection becomes the link, and replaces a stalled one.
     if let Some(stalled) = old {
         // If the very first new connection has worked, the network was never down. So only the old connection was
         // dropped, for example by a firewall, and that is reported to the operator.
-        let is_first = shared.targets.lock().get(&addr).is_some_and(|target| target.fault.is_none());
-        if is_first && started.elapsed() < NEXT_TRY_AFTER {
+        let no_dial_has_failed = shared.targets.lock().get(&addr).is_some_and(|target| target.fault.is_none());
+        if no_dial_has_failed && started.elapsed() < NEXT_TRY_AFTER {
             shared.failures.lock().note_dropped(stalled.peer, std::time::Instant::now());
         }
         shared.table.close(&stalled, Closed::Stalled);
@@ -302,7 +310,7 @@ async fn exchange_hellos(
 }
 
 /// Returns a refusal if another node was expected at this address than the one that has answered.
-fn other_node(shared: &SharedLinkState, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
+fn unexpected_node(shared: &SharedLinkState, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
     let expected = shared.targets.lock().get(&addr)?.expected;
     expected.filter(|expected| *expected != found).map(|expected| Refusal::OtherNode { expected, found })
 }
@@ -341,7 +349,7 @@ impl SharedLinkState {
     }
 
     /// Reports the reason why an address cannot be used, if it is new.
-    fn refused(&self, addr: SocketAddr, why: Refusal) {
+    fn report_refusal(&self, addr: SocketAddr, why: Refusal) {
         if let Some(target) = self.targets.lock().get_mut(&addr)
             && !target.refused.contains(&why)
             && target.refused.len() < MAX_REASONS
@@ -358,7 +366,7 @@ impl SharedLinkState {
         if self.may_dial(addr) {
             return false;
         }
-        self.refused(addr, Refusal::NotLoopback(addr));
+        self.report_refusal(addr, Refusal::NotLoopback(addr));
         true
     }
 }

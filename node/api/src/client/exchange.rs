@@ -150,8 +150,8 @@ impl Cluster {
         // than a missing response. A repeatable request does not stay with one node for long, as that node may be
         // frozen.
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
-        // `timeout` is the time that this client waits for the node. It includes `request.wait`, for which a long poll
-        // asks the node to hold back its response.
+        // `share` is the time that the node gets, and `timeout` the time that this client waits for the node. `timeout`
+        // includes `request.wait`, for which a long poll asks the node to hold back its response.
         let usable = if self.is_hedged { left - margin / 4 } else { left / 2 };
         let share = if request.is_repeatable { usable.min(self.share_max) } else { left - margin };
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
@@ -160,11 +160,13 @@ impl Cluster {
         // read uses another connection, so it does not count if the write has not even been delivered.
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
         let share = if awaits_commit { left - margin } else { share };
+
+        // Prepare the message, and the ways to give up on it.
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
         let is_without_token = !message.headers().contains_key(header::AUTHORIZATION);
-        let (asked, connection) = (platform::uptime(), capture_connection(&mut message));
+        let (uptime_at_request, connection) = (platform::uptime(), capture_connection(&mut message));
         let mut progress = ExchangeProgress::new(request.body.len());
-        let late = |limit: Duration| {
+        let late_error = |limit: Duration| {
             let sent = connection.connection_metadata().is_some();
             let is_unresolved = !sent && self.names.is_pending(at);
             let what = if is_unresolved { "no answer from the name server" } else { "no answer" };
@@ -180,21 +182,24 @@ impl Cluster {
                 };
             }
         };
+
         // Three things can end the exchange: the response; a stalled transfer; and, with `is_strict`, the end of the
         // request's time, even if the transfer still makes progress.
         let answer = tokio::select! {
             biased;
             answer = self.transfer(message) => answer,
             _ = join(progress.stalled(timeout, &connection, || Box::pin(self.is_alive(at))), unhealthy) => {
-                Err(late(if awaits_commit { begin.elapsed() } else { timeout }))
+                Err(late_error(if awaits_commit { begin.elapsed() } else { timeout }))
             }
             () = tokio::time::sleep(left), if self.is_strict => Err(if progress.gained().is_zero() {
-                late(left)
+                late_error(left)
             } else {
                 let why = format!("the transfer was not complete after {left:.1?}");
-                Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..late(left) }
+                let remedy = Some("on a slow connection, raise --timeout or leave it out");
+                Unreached { why, remedy, ..late_error(left) }
             }),
         };
+
         // An exchange outlasts its limit by much only if this process was stopped, as by Ctrl-Z. No node is to blame.
         let limit = if awaits_commit { left } else { timeout };
         let overrun = begin.elapsed().saturating_sub(limit.saturating_add(progress.gained()));
@@ -206,18 +211,20 @@ impl Cluster {
             }
             _ => NodeFailure::Unreached(Unreached { gained, ..why }),
         })?;
+
+        // A response has arrived: from a proxy, a success, or an error of the node.
         if !proxies::is_from_node(request, &head, &body) {
             return Err(proxies::failure(node, &head, &body));
         }
         if head.status.as_u16() < 400 {
-            return Ok(Reply::new(head.status, head.headers, body, node.to_owned(), asked));
+            return Ok(Reply::new(head.status, head.headers, body, node.to_owned(), uptime_at_request));
         }
         let mut diagnostic = Diagnostic::from_problem(head.status.as_u16(), &body);
         if diagnostic.code == Code::Unauthorized && is_without_token && self.credentials.has_token() {
             diagnostic = diagnostic.cause(format!("the token was not sent, because HTTP to {node} is not encrypted"));
         }
-        let is_safe = request.is_repeatable || !diagnostic.maybe_applied;
-        if diagnostic.code.is_retryable() && is_safe {
+        let is_safe_to_retry = request.is_repeatable || !diagnostic.maybe_applied;
+        if diagnostic.code.is_retryable() && is_safe_to_retry {
             return Err(NodeFailure::Later(diagnostic));
         }
         // If an older node has rejected a field that it does not know, `explained` adds the advice to upgrade.

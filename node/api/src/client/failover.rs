@@ -77,30 +77,34 @@ impl Cluster {
         let mut last_node_error: Option<Diagnostic> = None;
         let mut failing_since = None;
         // The indexes of the nodes that have refused the token, and the last refusal.
-        let (mut refusers, mut refusal) = (BTreeSet::new(), None);
+        let (mut refusing_nodes, mut token_refusal) = (BTreeSet::new(), None);
         // A write that is safe to repeat, and does not ask the node to wait for anything.
         let is_repeatable_write = request.is_repeatable && !request.method.is_safe() && request.wait.is_zero();
         // True once a node has said that a try was not committed in time.
         let mut has_slow_commit = false;
         for round in 0u32.. {
             let mut unreached = Vec::with_capacity(self.nodes.len());
-            let first = self.preferred.load(Ordering::Relaxed);
-            for step in 0..self.nodes.len() {
-                let index = (first + step) % self.nodes.len();
+            let first_index = self.preferred.load(Ordering::Relaxed);
+            for offset in 0..self.nodes.len() {
+                let index = (first_index + offset) % self.nodes.len();
                 let left = self.timeout.saturating_sub(begin.elapsed());
                 if left.is_zero() {
                     break;
                 }
+
+                // Make one try.
                 let (node, mut is_repeatable) = (&self.nodes[index], request.is_repeatable);
                 let answer = match identity.as_deref_mut() {
                     Some(identity) => self.ask_with_key(index, (&request, identity), left, &mut is_repeatable).await,
-                    None if round == 0 && step == 0 && self.nodes.len() > 1 && is_long_poll(&request) => {
+                    None if round == 0 && offset == 0 && self.nodes.len() > 1 && is_long_poll(&request) => {
                         self.ask_briefly(node, &request, left).await
                     }
                     None if is_repeatable_write && has_slow_commit => self.ask_patiently(node, &request, left).await,
                     None => self.ask_if_up(index, &request, left).await,
                 };
                 *maybe_applied |= answer.as_ref().is_err_and(NodeFailure::maybe_applied);
+
+                // Return its result, or note the failure for the end of the round.
                 match answer {
                     Ok(reply) => {
                         self.preferred.store(index, Ordering::Relaxed);
@@ -109,11 +113,12 @@ impl Cluster {
                         return Ok(reply);
                     }
                     Err(NodeFailure::Final(mut why)) if refuses_token(&why) => {
-                        if !refusers.insert(index) || refusers.len() > self.nodes.len() / 2 {
+                        let has_refused_before = !refusing_nodes.insert(index);
+                        if has_refused_before || refusing_nodes.len() > self.nodes.len() / 2 {
                             why.maybe_applied = *maybe_applied && !request.method.is_safe();
                             return Err(why);
                         }
-                        refusal = Some(why);
+                        token_refusal = Some(why);
                         continue;
                     }
                     Err(NodeFailure::Final(diagnostic)) => return Err(diagnostic),
@@ -136,27 +141,31 @@ impl Cluster {
                         let is_at_fault = !(why.is_late && left <= request.wait);
                         self.preferred.store((index + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
                         self.is_preferred_up.store(false, Ordering::Relaxed);
+
                         // The request may have been executed, and must not be executed twice. So no other node is
                         // tried.
-                        let is_final = why.sent && !is_repeatable;
+                        let is_retry_unsafe = why.sent && !is_repeatable;
                         // The last try may have had little time, and an earlier response then says more.
-                        let outage =
-                            last_node_error.as_ref().filter(|it| is_final && why.is_late && it.code == Code::NoQuorum);
+                        let outage = last_node_error
+                            .as_ref()
+                            .filter(|it| is_retry_unsafe && why.is_late && it.code == Code::NoQuorum);
                         let outage = outage.map(|it| with_total_wait(it.clone(), begin.elapsed()).maybe_applied(true));
                         unreached.push((&*self.nodes[index], why));
-                        if is_final {
+                        if is_retry_unsafe {
                             return Err(outage.unwrap_or_else(|| self.unanswered(&unreached)));
                         }
                     }
                 }
-                let silent = failing_since.get_or_insert_with(Instant::now).elapsed();
+
+                let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
                 // `Silence` tells the user when no node has responded for a while.
                 if let Some(silence) = &self.silence {
                     let why = last_node_error.as_ref().map(|why| why.message.clone());
                     let why = why.unwrap_or_else(|| self.unreachable(&unreached).message);
-                    silence.lasts(silent, &why, self.timeout.saturating_sub(begin.elapsed()));
+                    silence.lasts(failing_for, &why, self.timeout.saturating_sub(begin.elapsed()));
                 }
             }
+
             // The first time that a connection attempt times out, the client allows later attempts more time. So
             // another round is worthwhile even if all nodes have failed.
             let gets_longer_connect_timeout =
@@ -169,11 +178,12 @@ impl Cluster {
             if !is_last_round {
                 tokio::time::sleep(pause).await;
             }
+
             // A last round without enough time would give a less useful error than this round.
             if is_last_round || begin.elapsed() + ROUND_MIN >= self.timeout {
                 // A refusal says more than a missing response. But a request that waits may have had too little time
                 // left for a node that accepts the token.
-                if let Some(mut why) = refusal.filter(|_| request.wait.is_zero()) {
+                if let Some(mut why) = token_refusal.filter(|_| request.wait.is_zero()) {
                     why.maybe_applied = *maybe_applied && !request.method.is_safe();
                     return Err(why);
                 }

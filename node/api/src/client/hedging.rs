@@ -29,25 +29,29 @@ impl Cluster {
     }
 
     async fn send_hedged_raw(&self, request: &Request) -> Result<Reply, Diagnostic> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.nodes.len());
+        let (preferred, node_count) = (self.preferred.load(Ordering::Relaxed), self.nodes.len());
         let spread = SPREAD_MAX.min(self.timeout / 4);
-        let mut requests = FuturesUnordered::new();
-        for step in 0..PASSES * count {
-            let index = (first + step) % count;
-            let start_of_pass = self.timeout.mul_f64((step / count) as f64 / PASSES as f64);
-            let delay = start_of_pass + spread.mul_f64((step % count) as f64 / count as f64);
+
+        // Schedule all tries. The passes divide the timeout evenly, and the tries of a pass divide `spread`.
+        let mut tries = FuturesUnordered::new();
+        for try_number in 0..PASSES * node_count {
+            let index = (preferred + try_number) % node_count;
+            let start_of_pass = self.timeout.mul_f64((try_number / node_count) as f64 / PASSES as f64);
+            let delay = start_of_pass + spread.mul_f64((try_number % node_count) as f64 / node_count as f64);
             let timeout = self.timeout.saturating_sub(delay);
             let client = Self { timeout, is_hedged: true, ..self.only(&self.nodes[index]) };
-            requests.push(async move {
+            tries.push(async move {
                 tokio::time::sleep(delay).await;
-                (step, client.send(request.clone()).await)
+                (try_number, client.send(request.clone()).await)
             });
         }
+
+        // Take the first success, or the first error that is final.
         let mut errors = Vec::new();
         // The indexes of the nodes that have refused the token.
-        let mut refusers = BTreeSet::new();
-        while let Some((step, result)) = requests.next().await {
-            let index = (first + step) % count;
+        let mut refusing_nodes = BTreeSet::new();
+        while let Some((try_number, result)) = tries.next().await {
+            let index = (preferred + try_number) % node_count;
             match result {
                 Ok(reply) => {
                     self.preferred.store(index, Ordering::Relaxed);
@@ -57,14 +61,18 @@ impl Cluster {
                 // The preferred node may belong to another cluster, too. Its refusal of the token is final only if a
                 // majority agrees, or if no other node has responded by the last pass.
                 Err(error) if refuses_token(&error) => {
-                    refusers.insert(index);
-                    let is_last_pass = step / count == PASSES - 1;
-                    if refusers.contains(&first) && (refusers.len() > count / 2 || is_last_pass) {
+                    refusing_nodes.insert(index);
+                    let is_last_pass = try_number / node_count == PASSES - 1;
+                    let has_majority_refused = refusing_nodes.len() > node_count / 2;
+                    if refusing_nodes.contains(&preferred) && (has_majority_refused || is_last_pass) {
                         return Err(error);
                     }
                     errors.push(error);
                 }
-                Err(error) if (index == first || refusers.contains(&first)) && !error.code.is_retryable() => {
+                // The preferred node's error is final. If that node has refused the token, any node's error is.
+                Err(error)
+                    if (index == preferred || refusing_nodes.contains(&preferred)) && !error.code.is_retryable() =>
+                {
                     return Err(error);
                 }
                 // A refusal from another address does not end the request, because the preferred node may only be slow,
@@ -72,6 +80,7 @@ impl Cluster {
                 Err(error) => errors.push(error),
             }
         }
+
         // A refusal says more than a missing response.
         Err(errors.into_iter().min_by_key(|error| error.code.is_retryable()).unwrap_or_else(|| self.unreachable(&[])))
     }

@@ -28,42 +28,53 @@ pub struct Args {
 pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     // Each of the four requests returns all quotas with their usage. `document` keeps the JSON for `-o json`.
-    let quota = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
+    let quotas = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
         (None, Some(new)) => cluster.call(status::SET_QUOTA.document(), (), &new).await,
         (Some(prefix), Some(new)) => cluster.call(status::SET_PREFIX_QUOTA.document(), prefix, &new).await,
         (Some(prefix), None) if args.clear => cluster.fetch(status::CLEAR_PREFIX_QUOTA.document().at(prefix)).await,
         (_, None) => cluster.fetch(status::QUOTA.document().at(())).await,
     }?;
     let is_wanted = |row: &&PrefixQuota| args.prefix.as_ref().is_none_or(|prefix| *prefix == row.prefix);
+
     // If the quota of a prefix was just set, warn about values that the cluster accepts but that may be mistakes.
     let has_set_prefix_quota = args.prefix.is_some() && args.size.is_some();
-    if let Some(set) = quota.prefixes.iter().filter(|_| has_set_prefix_quota).find(is_wanted) {
-        if set.taken_bytes > set.quota_bytes {
+    if let Some(just_set) = quotas.prefixes.iter().filter(|_| has_set_prefix_quota).find(is_wanted) {
+        if just_set.taken_bytes > just_set.quota_bytes {
             output.warning(&format!(
                 "the prefix already takes {}, so its new requests are refused",
-                size(set.taken_bytes)
+                size(just_set.taken_bytes)
             ));
         }
-        if quota.prefixes.iter().map(|row| row.quota_bytes).sum::<u64>() > quota.quota_bytes {
+        let prefixes_total: u64 = quotas.prefixes.iter().map(|row| row.quota_bytes).sum();
+        if prefixes_total > quotas.quota_bytes {
             output.warning("the quotas of all prefixes together exceed that of the cluster, so not every team is safe");
         }
     }
+
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(quota),
+        Format::Json | Format::Jsonl => output.json(quotas),
         Format::Name if args.prefix.is_some() => {
-            quota.prefixes.iter().filter(is_wanted).for_each(|one| output.line(one.quota_bytes.to_string()));
+            quotas
+                .prefixes
+                .iter()
+                .filter(is_wanted)
+                .for_each(|prefix_quota| output.line(prefix_quota.quota_bytes.to_string()));
         }
-        Format::Name => output.line(quota.quota_bytes.to_string()),
+        Format::Name => output.line(quotas.quota_bytes.to_string()),
         Format::Table | Format::Wide => {
-            let row = |data: &str, taken, limit| vec![data.to_owned(), mib(taken), mib(limit)];
-            let all = row("all", quota.taken_bytes, quota.quota_bytes);
-            let tasks = row("unfinished tasks", quota.backlog_bytes, quota.backlog_max_bytes);
+            let mib_row = |data: &str, taken, limit| vec![data.to_owned(), mib(taken), mib(limit)];
+            let all = mib_row("all", quotas.taken_bytes, quotas.quota_bytes);
+            let tasks = mib_row("unfinished tasks", quotas.backlog_bytes, quotas.backlog_max_bytes);
             let mut rows = vec![all, tasks];
-            if quota.steps_bytes > 0 {
-                rows.push(row("steps of tasks", quota.steps_bytes, quota.steps_max_bytes));
+            if quotas.steps_bytes > 0 {
+                rows.push(mib_row("steps of tasks", quotas.steps_bytes, quotas.steps_max_bytes));
             }
-            for one in quota.prefixes.iter().filter(is_wanted) {
-                rows.push(vec![format!("prefix {}", one.prefix), size(one.taken_bytes), size(one.quota_bytes)]);
+            for prefix_quota in quotas.prefixes.iter().filter(is_wanted) {
+                rows.push(vec![
+                    format!("prefix {}", prefix_quota.prefix),
+                    size(prefix_quota.taken_bytes),
+                    size(prefix_quota.quota_bytes),
+                ]);
             }
             output.table(&["DATA", "TAKEN", "LIMIT"], &rows);
         }

@@ -118,9 +118,9 @@ enum RosterEdit {
 }
 
 /// Requests a change of a node's role, polls the roster until it shows that change, and prints the voters.
-async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
+async fn change(edit: RosterEdit, node: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    let mut roster = match change {
+    let mut roster = match edit {
         RosterEdit::Promote => cluster.fetch(roster::PROMOTE.document().at(node)).await?,
         RosterEdit::Demote => cluster.fetch(roster::DEMOTE.document().at(node)).await?,
         RosterEdit::Remove { force } => {
@@ -135,29 +135,34 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
     if let Some(Some(note)) = &roster.note {
         frame.output.note(note);
     }
-    let must_vote = matches!(change, RosterEdit::Promote);
-    let must_leave = matches!(change, RosterEdit::Remove { .. });
+
+    // Poll until the roster shows the change.
+    let must_vote = matches!(edit, RosterEdit::Promote);
+    let must_leave = matches!(edit, RosterEdit::Remove { .. });
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
-    let mut last_note = String::new();
+    let mut last_awaited = String::new();
     let lists_node = |list: &[Seat]| list.iter().any(|seat| seat.node == node_id);
     loop {
+        let has_wanted_vote = lists_node(&roster.voters) == must_vote;
         // A removed node must also have left the learners. A demoted node need not, because it stays a learner if it
         // serves ZooKeeper clients.
-        if lists_node(&roster.voters) == must_vote && !(must_leave && lists_node(&roster.learners)) {
+        let is_done = has_wanted_vote && !(must_leave && lists_node(&roster.learners));
+        if is_done {
             break;
         }
-        let waits = roster.waits_for.clone().unwrap_or_else(|| "the change of voters".to_owned());
+
+        let awaited = roster.waits_for.clone().unwrap_or_else(|| "the change of voters".to_owned());
         if begin.elapsed() >= timeout {
             return Err(Diagnostic::new(
                 Code::Timeout,
-                format!("not done within {}: the cluster waits for {waits}", duration_text(timeout)),
+                format!("not done within {}: the cluster waits for {awaited}", duration_text(timeout)),
             )
             .hint("the cluster continues with the change; `tenure node promote` or `demote` reverses it"));
         }
-        if last_note != waits {
-            frame.output.note(format!("waiting for {waits}"));
-            last_note = waits;
+        if last_awaited != awaited {
+            frame.output.note(format!("waiting for {awaited}"));
+            last_awaited = awaited;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         // During a leadership transfer, the cluster does not respond for a moment.
@@ -167,6 +172,7 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
             Err(error) => return Err(error),
         }
     }
+
     let output = &frame.output;
     if !must_vote && roster.voters.len() == 2 {
         output.note("two voters are left, and the cluster needs both: `tenure node promote` an existing or a new node");

@@ -212,17 +212,19 @@ fn lines(
     let mut line = |name: &str, value: String| {
         lines.push(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
     };
-    let label = or_dash(status.master_label.as_ref());
+
+    // The cluster, this node, and who leads and votes.
+    let master_label = or_dash(status.master_label.as_ref());
     let master = match (&status.master, status.master_is_fresh) {
-        (Some(_), true) => output.paint(Paint::Good, &format!("{} {label}", output.symbol("★"))),
-        (Some(_), false) => output.paint(Paint::Odd, &format!("{label} (no answer)")),
+        (Some(_), true) => output.paint(Paint::Good, &format!("{} {master_label}", output.symbol("★"))),
+        (Some(_), false) => output.paint(Paint::Odd, &format!("{master_label} (no answer)")),
         (None, _) => output.paint(Paint::Bad, "none"),
     };
     // Only the master knows which voters respond. On other nodes, `heard` is empty.
     let (voters, responding) = (status.voters.len(), status.heard.len());
     let version = status.version.map(|version| format!("  version {version}")).unwrap_or_default();
-    let id = output.paint(Paint::Dim, &status.cluster_id);
-    line("cluster", format!("{}  {id}{version}", status.cluster));
+    let cluster_id = output.paint(Paint::Dim, &status.cluster_id);
+    line("cluster", format!("{}  {cluster_id}{version}", status.cluster));
     // The role in consensus is worth showing only during an election, or after a fatal error.
     let role = match (&status.part, &status.role) {
         (Part::Member, _) | (_, Role::Follower) => status.part.as_str(),
@@ -239,6 +241,8 @@ fn lines(
     if let Some(summary) = fleet::summary(members) {
         line("nodes", summary);
     }
+
+    // The replicated log and state.
     line("log", format!("commit {}  applied {}  revision {}", status.commit, status.applied, status.revision));
     if status.snapshot != 0 {
         line("snapshot", format!("at {}  log begins after {}", status.snapshot, status.log_base));
@@ -247,15 +251,19 @@ fn lines(
         line("fetching", format!("snapshot at {}: {} of {} chunks", image.last, image.staged, image.count));
     }
     line("state hash", status.state_hash.clone());
+
     for secret in &status.secrets {
         let usage = if secret.is_sending { "in use" } else { "accepted" };
         line("secret", format!("{}  {usage}  {}", secret.id, nodes_with(secret)));
     }
+
     // If the node has no master, the error below the status gives the reasons.
     for check in status.unready.iter().filter(|_| status.waits_for.is_none()) {
         line("not ready", check.why.clone());
         check.causes.iter().chain(&check.hint).for_each(|text| line("", text.clone()));
     }
+
+    // The work, and the space that it takes.
     if !status.drained.is_empty() {
         line("drained", drained(&status.drained, output.has_terminal()));
     }

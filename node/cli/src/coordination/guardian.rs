@@ -298,50 +298,64 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
-    let failed = |error: std::io::Error| internal_error(&format!("cannot supervise the command: {error}"));
+    let cannot_supervise = |error: std::io::Error| internal_error(&format!("cannot supervise the command: {error}"));
     // In its own Unix session, the guardian also outlives a parent that is killed as the command of a task.
     let has_terminal = !args.keep_stdin && File::open("/dev/tty").is_ok();
     if !has_terminal {
         ProcessSession::detach();
     }
-    let adoption = OrphanAdoption::request().map_err(failed)?;
-    let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
-    let mut until = [0; 8];
-    link.read_exact(&mut until)
+    let adoption = OrphanAdoption::request().map_err(cannot_supervise)?;
+
+    // The parent first sends the time at which the lock expires.
+    let mut link =
+        UnixStream::connect_addr(&address(&args.socket).map_err(cannot_supervise)?).map_err(cannot_supervise)?;
+    let mut until_bytes = [0; 8];
+    link.read_exact(&mut until_bytes)
         .map_err(|_| internal_error("cannot supervise the command: the parent process has ended"))?;
-    let mut deadline =
-        CommandDeadline { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_stopping: Arc::default() };
+    let mut deadline = CommandDeadline {
+        until: Nanos(u64::from_be_bytes(until_bytes)),
+        grace: args.grace,
+        is_stopping: Arc::default(),
+    };
     if deadline.time_until_check(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);
     }
+
+    // Start the command, and tell the parent its process id.
     args.files.into_iter().for_each(platform::lower_open_files);
     // The command of a shard has no stdin, which is therefore free for a pipe that reports a failed start.
-    let (failure, report) = args.keep_stdin.then(std::io::pipe).transpose().map_err(failed)?.unzip();
-    let mut to_parent = link.try_clone().map_err(failed)?;
+    let (failure_reader, failure_writer) =
+        args.keep_stdin.then(std::io::pipe).transpose().map_err(cannot_supervise)?.unzip();
+    let mut to_parent = link.try_clone().map_err(cannot_supervise)?;
     // The hidden verb of `parent` runs the command so that it is killed if the guardian dies.
-    let started = Command::new(platform::system().own_program().map_err(failed)?)
+    let child = Command::new(platform::system().own_program().map_err(cannot_supervise)?)
         .arg0("tenure")
         .args([parent::VERB, &getpid().to_string()])
         .args(args.keep_stdin.then_some("--report-failure"))
         .arg("--")
         .args(&args.command)
-        .stdin(report.map_or_else(Stdio::inherit, Stdio::from))
+        .stdin(failure_writer.map_or_else(Stdio::inherit, Stdio::from))
         .process_group(0)
         .spawn()
-        .map_err(failed)?;
-    let id = i32::try_from(started.id()).map_err(|_| internal_error("the process id of the command is invalid"))?;
+        .map_err(cannot_supervise)?;
+    let command_id =
+        i32::try_from(child.id()).map_err(|_| internal_error("the process id of the command is invalid"))?;
     // If the parent has ended, this fails, and `watch` below notices the end.
-    let _ = link.write_all(&id.to_be_bytes());
-    let (command, is_stopping) = (Pid::from_raw(id), deadline.is_stopping.clone());
+    let _ = link.write_all(&command_id.to_be_bytes());
+
+    // Another thread kills all processes of the command if the lock is about to expire or the parent ends.
+    let (command, is_stopping) = (Pid::from_raw(command_id), deadline.is_stopping.clone());
     let descendants = adoption.descendants_of(command);
     std::thread::spawn(move || {
         deadline.watch(link, command);
         descendants.kill();
         std::process::exit(Exit::LOST.0.into());
     });
+
     let code = wait_for_exit_code(command);
     // This read does not block, because only the process that has just ended had the other end of the pipe.
-    if failure.is_some_and(|mut failure| failure.read_exact(&mut [0]).is_ok()) {
+    let has_failed_to_start = failure_reader.is_some_and(|mut reader| reader.read_exact(&mut [0]).is_ok());
+    if has_failed_to_start {
         let _ = to_parent.write_all(&[NOT_STARTED]); // The parent may have ended.
     }
     end_leftovers(descendants, code, args, has_terminal);

@@ -120,9 +120,11 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     let (amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     note_short_keep(args.changes.keep, &frame.output);
     let (cluster, output) = (frame.cluster()?, &frame.output);
+
+    // Build the requests.
     let alive = args.chosen.take_alive(&cluster).await?;
-    let names_steps = args.from_step.is_some() || !args.keep_step.is_empty();
-    if names_steps {
+    let has_step_flags = args.from_step.is_some() || !args.keep_step.is_empty();
+    if has_step_flags {
         refuse_originals(&cluster, &alive).await?;
     }
     let has_nothing_to_replay = !alive.is_empty() && args.chosen.tasks.is_empty();
@@ -130,33 +132,35 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     requests.iter_mut().for_each(|request| request.keep_steps.clone_from(&args.keep_step));
     // Warn about finished steps that would run again. In a terminal, the operator can refuse, which is an error here.
     if let Err(error) = steps::replays::announce(&cluster, &requests, output).await {
-        let named = Vec::from_iter(requests.into_iter().flat_map(|request| request.tasks));
-        return Err(with_hint(error, &cluster, &named).await);
+        let named_tasks = Vec::from_iter(requests.into_iter().flat_map(|request| request.tasks));
+        return Err(with_hint(error, &cluster, &named_tasks).await);
     }
+
     // `first_replays` are the first few replays that this command has created. `has_unchanged_tasks` is true if a
     // selected task gets no new replay, so that the changed options do not reach it.
     let (mut first_replays, mut has_unchanged_tasks) = (Vec::new(), !alive.is_empty());
-    let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE", "KEY"]);
+    let mut listing = output.list("tasks", &["TASK", "REPLAY", "NOTE", "KEY"]);
     if !alive.is_empty() {
-        replays.page(&alive, |task| &task.replay, row);
+        listing.page(&alive, |task| &task.replay, row);
     }
     for mut request in requests {
         request.resources.clone_from(&amounts);
         request.changes.clone_from(&changes);
         request.from_step.clone_from(&args.from_step);
         loop {
-            let part = match cluster.call(dead_tasks::REPLAY, (), &request).await {
-                Ok(part) => part,
+            let page = match cluster.call(dead_tasks::REPLAY, (), &request).await {
+                Ok(page) => page,
                 Err(error) => return Err(with_hint(error, &cluster, &request.tasks).await),
             };
-            has_unchanged_tasks |= part.tasks.iter().any(|task| !task.fresh);
-            let capacity = INSPECTED_REPLAYS_MAX - first_replays.len();
-            first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(capacity).cloned());
-            replays.page(&part.tasks, |task| &task.replay, row);
-            part.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
+            has_unchanged_tasks |= page.tasks.iter().any(|task| !task.fresh);
+            let room_left = INSPECTED_REPLAYS_MAX - first_replays.len();
+            first_replays.extend(page.tasks.iter().filter(|task| task.fresh).take(room_left).cloned());
+            listing.page(&page.tasks, |task| &task.replay, row);
+            page.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
+
             // `needs` is the other task that keeps this one from being replayed. It is a *rival* if it is unfinished
             // and has the same idempotency key.
-            for LeftOutTask { id, needs, is_child, is_closing, is_rival } in &part.left_out {
+            for LeftOutTask { id, needs, is_child, is_closing, is_rival } in &page.left_out {
                 output.note(if *is_child {
                     format!("{id} is left out: it is a child of {needs}, and runs again only if that task is replayed")
                 } else if *is_closing {
@@ -169,17 +173,20 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
                     format!("{id} is left out: it needs {needs}, which has no result; to run it anyway, name only {id}")
                 });
             }
-            let Some(next) = part.next else { break };
-            (request.after, request.before) = (Some(next), part.before.or(request.before));
+
+            let Some(next) = page.next else { break };
+            (request.after, request.before) = (Some(next), page.before.or(request.before));
         }
     }
-    replays.end(json!({}));
+    listing.end(json!({}));
+
     // Tell the user which failed steps the new replays have kept, and which work they repeat.
     for task in &first_replays {
         steps::replays::comment(&cluster, task, output).await;
     }
     note_followers(&cluster, &first_replays, output).await;
-    if has_unchanged_tasks && (changes.is_some() || !amounts.is_empty() || names_steps) {
+    let has_changes = changes.is_some() || !amounts.is_empty() || has_step_flags;
+    if has_unchanged_tasks && has_changes {
         output.warning(
             "the changes were not applied to a task that is not dead or was replayed before; replay its latest \
              task when that has failed or was cancelled",

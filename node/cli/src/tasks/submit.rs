@@ -171,39 +171,46 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
     let settings = args.submission.settings(&args.kind, &cluster, &frame.output).await?;
+
+    // Build the task from a command, from a plain input, or without any input.
     let task = if let Some(command) = command {
         // `known` says which fields of a command's payload the cluster's version supports.
         let known @ KnownFields { places, short_result, .. } = KnownFields::of(&cluster).await?;
         if has_piped_data() && !frame.output.is_quiet() {
             frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
         }
-        let payload = args.submission.command_options.base_payload(command, places)?;
-        let payload = args.submission.command_options.complete(payload, &settings, known);
-        let payload =
-            args.submission.command_options.files.upload(None, &cluster, &frame.output).await?.add_to(payload);
+        let command_options = &args.submission.command_options;
+        let payload = command_options.base_payload(command, places)?;
+        let payload = command_options.complete(payload, &settings, known);
+        let payload = command_options.files.upload(None, &cluster, &frame.output).await?.add_to(payload);
         command_task(&exec::ExecPayload { short_result, ..payload }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {
         settings
     };
+
+    // Choose the idempotency key, and submit the task.
     let key = match &args.submission.key {
         Some(key) => key.clone(),
         None if args.wait => return submit_attached(&task, frame, cluster).await,
         None => new_key(&args.kind),
     };
     let mut recorded = record(&cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
-    let note = recorded.note.clone();
+    let node_note = recorded.note.clone();
     if args.wait {
         check_kind(&KeyUse { key, kind: args.kind }, &recorded, &cluster).await?;
-        note.inspect(|note| frame.output.note(note));
+        node_note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(parse_response_id(&recorded.id)?)], ReturnedFiles::Fetch, frame).await;
     }
-    let dead_note = if args.submission.key.is_some() { note_if_dead(&cluster, &recorded).await } else { None };
+
+    // Without `--wait`, print the task's id. The user's key may have led to an earlier task that is dead.
+    let has_user_key = args.submission.key.is_some();
+    let dead_task_note = if has_user_key { note_if_dead(&cluster, &recorded).await } else { None };
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             // This program made the key up, so it is of no use to the user.
-            if args.submission.key.is_none() {
+            if !has_user_key {
                 recorded.json.as_object_mut().and_then(|object| object.remove("once_key"));
             }
             frame.output.json(recorded);
@@ -211,7 +218,7 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         _ => frame.output.line(&recorded.id),
     }
     // Printed after the result, for scripts that read both streams as one.
-    note.into_iter().chain(dead_note).for_each(|note| frame.output.note(note));
+    node_note.into_iter().chain(dead_task_note).for_each(|note| frame.output.note(note));
     Ok(Exit::OK)
 }
 

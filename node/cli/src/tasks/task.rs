@@ -195,25 +195,28 @@ pub(crate) async fn print_end(
     output: &Output,
 ) -> Result<bool, Diagnostic> {
     let task_output = CommandOutput::of(task);
-    let mut fetched = if matches!(output.format(), Format::Table | Format::Wide) {
+
+    // An error in the transfer of stdout or of the returned files is reported last, after any failure of the task.
+    let mut transfer_result = if matches!(output.format(), Format::Table | Format::Wide) {
         let mut copied = CopiedPrefix::default();
-        let fetched = outputs.print_stdout(&task_output, &mut copied).await;
+        let stdout_result = outputs.print_stdout(&task_output, &mut copied).await;
         if copied.is_in_line && (is_one_of_several || output.has_terminal()) {
             output.bytes(b"\n");
         }
         outputs.print_stderr(&task_output).await?;
         // The module `cut` tells the user if the output was truncated.
         cut::check_with(task, task_output.cut(), output);
-        fetched
+        stdout_result
     } else {
         show(task, None, &[], output);
         Ok(())
     };
     if files == ReturnedFiles::Fetch {
-        fetched = fetched.and(outputs.fetch_returned(&task_output, 0).await);
+        transfer_result = transfer_result.and(outputs.fetch_returned(&task_output, 0).await);
     } else if task_output.has_returned_files() {
         cut::mention_returned_files(task, output);
     }
+
     let is_done = task.state == TaskState::Done;
     if !is_done {
         let Task { id, state, message, .. } = &**task;
@@ -224,8 +227,9 @@ pub(crate) async fn print_end(
         let hint = format!("see its history with `tenure task get {id}`");
         output.error(&Diagnostic::new(Code::TaskFailed, what).hint(hint));
     }
+
     // A truncated output is an error only for a task that is done. For a failed task, its message already says why.
-    match fetched.and_then(|()| if is_done { task_output.check_whole() } else { Ok(()) }) {
+    match transfer_result.and_then(|()| if is_done { task_output.check_whole() } else { Ok(()) }) {
         Ok(()) => Ok(is_done),
         Err(OutputError::Other(error)) => Err(error),
         Err(error) => {
@@ -299,60 +303,10 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
         Format::Name => output.line(&task.id),
         Format::Table | Format::Wide => {
             output.line(format!("{}  {}  {}", task.id, task.kind, states::painted(&task.state, output)));
-            if let Some(date) = &task.submitted_at {
-                output.line(format!("  {date}  submitted"));
-            }
-            history::lines(task).iter().for_each(|line| output.line(format!("  {line}")));
-            if let Some(date) = &task.deadline_at {
-                output.line(format!("  its deadline is {date}"));
-            }
-            if !task.after.is_empty() {
-                output.line(format!("  waits for the end of {}", task.after.join(", ")));
-            }
-            if let Some(parent) = &task.parent {
-                output.line(format!("  is a child of {parent}"));
-            }
-            if let Some(other) = &task.awaits {
-                output.line(format!("  its attempt waits for {other}"));
-            }
-            if let Some(message) = task.message.as_ref().filter(|_| task.state != TaskState::Failed) {
-                output.line(format!("  {message}"));
-            }
-            if let Some(standing) = standing::description(task) {
-                output.line(format!("  {standing}"));
-            }
-            if let Some(restarts) = task.restarts {
-                output.line(format!("  has been restarted {}", counted(restarts, "time")));
-            }
-            if let Some(signals) = task.queued_signals {
-                output.line(format!("  has {} in its queue", counted(signals, "signal")));
-            }
-            if let Some(progress) = &task.progress {
-                output.line(format!("  progress: {progress}"));
-            }
-            if let Some(budget) = task.budget.as_ref().filter(|_| task.state != TaskState::Done) {
-                let backoff_max_ms = task.options.as_ref().and_then(|options| options.backoff_max_ms);
-                output.line(format!("  {}", budget_in_words(budget, backoff_max_ms)));
-            }
-            if let Some(dead) = &task.replay_of {
-                output.line(format!("  it replays {dead}"));
-            }
-            if let Some(key) = &task.first_key {
-                output.line(format!("  its idempotency key is {key}"));
-            }
-            if let Some(replay) = &task.replay {
-                output.line(format!("  it was replayed as {replay}"));
-            } else if !task.unmet.is_empty() {
-                // The task has died because tasks that it depends on (`unmet`) have no result.
-                output.line(format!("  {}", follower_hint(&task.id)));
-            }
-            if let Some(options) = &task.options {
-                output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));
-            }
-            if let Some(date) = &task.kept_until {
-                output.line(format!("  it is kept until {date}, unless the cluster runs short of space"));
-            }
+            print_facts(task, output);
             print_usage(task, output);
+
+            // What the task was given, and its steps.
             if let Some(input) = input {
                 description::print_headers(input, output);
                 description::print_files(task, input, output);
@@ -363,6 +317,8 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
             if let Some(input) = input {
                 description::print_input(input, output);
             }
+
+            // Its outcome.
             if let Some(error) = history::error(task) {
                 output.line(output.paint(Paint::Dim, "error"));
                 error.lines().for_each(|line| output.line(line.replace('\t', "    ")));
@@ -375,6 +331,69 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
         }
     }
     cut::check(task, output);
+}
+
+/// Prints the history of a task, and one indented line for each fact that applies to it.
+fn print_facts(task: &Document<Task>, output: &Output) {
+    if let Some(date) = &task.submitted_at {
+        output.line(format!("  {date}  submitted"));
+    }
+    history::lines(task).iter().for_each(|line| output.line(format!("  {line}")));
+
+    // Its current state, and what it waits for.
+    if let Some(date) = &task.deadline_at {
+        output.line(format!("  its deadline is {date}"));
+    }
+    if !task.after.is_empty() {
+        output.line(format!("  waits for the end of {}", task.after.join(", ")));
+    }
+    if let Some(parent) = &task.parent {
+        output.line(format!("  is a child of {parent}"));
+    }
+    if let Some(other) = &task.awaits {
+        output.line(format!("  its attempt waits for {other}"));
+    }
+    if let Some(message) = task.message.as_ref().filter(|_| task.state != TaskState::Failed) {
+        output.line(format!("  {message}"));
+    }
+    if let Some(standing) = standing::description(task) {
+        output.line(format!("  {standing}"));
+    }
+    if let Some(restarts) = task.restarts {
+        output.line(format!("  has been restarted {}", counted(restarts, "time")));
+    }
+    if let Some(signals) = task.queued_signals {
+        output.line(format!("  has {} in its queue", counted(signals, "signal")));
+    }
+    if let Some(progress) = &task.progress {
+        output.line(format!("  progress: {progress}"));
+    }
+    if let Some(budget) = task.budget.as_ref().filter(|_| task.state != TaskState::Done) {
+        let backoff_max_ms = task.options.as_ref().and_then(|options| options.backoff_max_ms);
+        output.line(format!("  {}", budget_in_words(budget, backoff_max_ms)));
+    }
+
+    // Its replays.
+    if let Some(dead) = &task.replay_of {
+        output.line(format!("  it replays {dead}"));
+    }
+    if let Some(key) = &task.first_key {
+        output.line(format!("  its idempotency key is {key}"));
+    }
+    if let Some(replay) = &task.replay {
+        output.line(format!("  it was replayed as {replay}"));
+    } else if !task.unmet.is_empty() {
+        // The task has died because tasks that it depends on (`unmet`) have no result.
+        output.line(format!("  {}", follower_hint(&task.id)));
+    }
+
+    // Its settings.
+    if let Some(options) = &task.options {
+        output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));
+    }
+    if let Some(date) = &task.kept_until {
+        output.line(format!("  it is kept until {date}, unless the cluster runs short of space"));
+    }
 }
 
 /// Says how many retries are used, how long they wait, and how many workers have died.

@@ -81,12 +81,15 @@ pub(crate) async fn list(
     let has_key_column = query.dead;
     let is_wide = output.format() == Format::Wide;
     let is_table = is_wide || output.format() == Format::Table;
+
     // With `--key`, `only_task` is the one task to list, and the query starts at it. A higher limit would fetch further
     // tasks, which may have large results.
     let limit = if only_task.is_some() && filter.after.is_none() { filter.limit.min(1) } else { filter.limit };
     let mut pages = cluster.pages(task::LIST.rows(), query.clone(), limit);
-    let mut current = pages.next().await?;
-    let has_submitters = current.iter().flat_map(|page| &page.tasks).any(|task| task.submitter.is_some());
+    let mut current_page = pages.next().await?;
+
+    // The first page decides which columns the table has.
+    let has_submitters = current_page.iter().flat_map(|page| &page.tasks).any(|task| task.submitter.is_some());
     let further_columns = [
         Some(if is_wide { "INPUT" } else { "COMMAND" }),
         Some("FROM"),
@@ -94,9 +97,11 @@ pub(crate) async fn list(
         has_submitters.then_some("SUBMITTER"),
     ];
     let columns = Vec::from_iter(COLUMNS.into_iter().chain(further_columns.into_iter().flatten()));
+
+    // Print each page as it arrives.
     let mut list = output.list("tasks", &columns);
-    let (mut next, mut is_empty) = (None, true);
-    while let Some(mut page) = current {
+    let (mut next_cursor, mut is_empty) = (None, true);
+    while let Some(mut page) = current_page {
         page.tasks.retain(|task| only_task.is_none_or(|only_task| task.id == only_task.to_string()));
         // The age of a task without a wall-clock date has to be computed in cluster time.
         let lacks_dates = is_table && page.tasks.iter().any(|task| task.submitted_at.is_none());
@@ -115,10 +120,11 @@ pub(crate) async fn list(
         if only_task.is_some() {
             break;
         }
-        next = page.next;
-        current = pages.next().await?;
+        next_cursor = page.next;
+        current_page = pages.next().await?;
     }
-    list.end(json!({ "next": next }));
+    list.end(json!({ "next": next_cursor }));
+
     // An empty list may mean that a flag names an origin that does not exist.
     if is_table
         && is_empty
@@ -127,11 +133,13 @@ pub(crate) async fn list(
     {
         output.warning(&error.message);
     }
+
+    // Suggest a command that shows further tasks: the next page, or the history.
     let may_have_expired =
         selection == TaskSelection::All && !filter.state.iter().any(|state| UNFINISHED.contains(state));
-    if let Some(next) = next.filter(|_| is_table) {
-        let cursor = if filter.after.is_some() { "after" } else { "before" };
-        output.note(format!("more: tenure task {} --{cursor} {next}{filter_flags}", selection.verb()));
+    if let Some(cursor) = next_cursor.filter(|_| is_table) {
+        let direction = if filter.after.is_some() { "after" } else { "before" };
+        output.note(format!("more: tenure task {} --{direction} {cursor}{filter_flags}", selection.verb()));
     } else if is_table && is_empty && may_have_expired && !filter_flags.is_empty() {
         output.note(format!("tasks whose records have expired: tenure task history{filter_flags}"));
     }

@@ -161,6 +161,9 @@ fn check_proxies(target: &impl Target, chaos: &Chaos) -> Result<(), Diagnostic> 
 /// A leader is a holder that has kept a lock, a leadership or a singleton throughout the calm before the round. If its
 /// node is not known, the fault tries the nodes in turn until that leader has lost its role.
 async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
+    let aims_at_every_leader = round.aim == Aim::EveryLeader;
+
+    // Find the holders to hit. If some of them are leaders, only those count.
     await_successors(target, &round).await?;
     let roles_before_calm = roles(&holders(target, &round).await);
     calm_down(target, round.calm).await?;
@@ -172,28 +175,31 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
     if holders.iter().any(is_leader) {
         holders.retain(is_leader);
     }
+
     // A schedule begins by pausing every leader. That round also tests the locks that are held only briefly.
-    let is_opening_pause = round.aim == Aim::EveryLeader && round.fault == Fault::Pause;
+    let is_opening_pause = aims_at_every_leader && round.fault == Fault::Pause;
     if is_opening_pause && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
         return Ok(true);
     }
+
     // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
     let mut untried = [&round.victims[..], &round.others].concat();
-    while let Some(&drawn) = untried.first() {
-        let is_holder = |node: &usize| holders.iter().any(|holder| holder.node == Some(*node));
-        let victim = untried.iter().copied().find(is_holder);
+    while let Some(&next_untried) = untried.first() {
+        let hosts_holder = |node: &usize| holders.iter().any(|holder| holder.node == Some(*node));
+        let holder_node = untried.iter().copied().find(hosts_holder);
         // If no holder is on a known node, a round against every leader tries the next node. Any other round keeps the
         // victims that were drawn.
-        if let Some(victim) = victim.or((round.aim == Aim::EveryLeader).then_some(drawn)) {
+        if let Some(victim) = holder_node.or(aims_at_every_leader.then_some(next_untried)) {
             untried.retain(|node| *node != victim);
             round.aim_at(victim);
         }
         // A holder whose node is not known may be on any node.
-        let aimed_at = Vec::from_iter(holders.iter().copied().filter(|it| it.node.is_none() || it.node == victim));
-        let extended = outlast_sessions(target, round.clone(), &aimed_at);
-        inject_fault(target, &extended).await?;
-        warn_if_role_is_kept(target, &extended, &aimed_at).await;
-        if round.aim != Aim::EveryLeader || leader_roles.is_empty() {
+        let aimed_at = Vec::from_iter(holders.iter().copied().filter(|it| it.node.is_none() || it.node == holder_node));
+        let extended_round = outlast_sessions(target, round.clone(), &aimed_at);
+        inject_fault(target, &extended_round).await?;
+        warn_if_role_is_kept(target, &extended_round, &aimed_at).await;
+
+        if !aims_at_every_leader || leader_roles.is_empty() {
             break;
         }
         calm_down(target, round.calm).await?;
@@ -204,7 +210,9 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
             break;
         }
     }
-    if round.aim == Aim::EveryLeader && !leader_roles.is_empty() {
+
+    // After the leaders, hit a node of another kind: one with brief locks, or one without a role.
+    if aims_at_every_leader && !leader_roles.is_empty() {
         if is_opening_pause {
             pause_brief_holder(target, round).await?;
         } else {

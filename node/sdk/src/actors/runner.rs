@@ -50,10 +50,10 @@ impl<A: DurableActor> ActorRunner for DurableRunner<A> {
 async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: MessageBatch) -> HostInput {
     let (key, fence, stamp, began) = (batch.key.clone(), batch.fence, batch.stamp, Instant::now());
     let cluster_version = client.seen_version().unwrap_or_default();
-    let (mut run, mut decoded) = (BatchRun::new(batch, A::VERSION, A::RETRY, cluster_version), None);
+    let (mut run, mut state_cache) = (BatchRun::new(batch, A::VERSION, A::RETRY, cluster_version), None);
     while let Some(message) = run.message() {
         let turn = Turn::new(key.clone(), message, fence, client.clone());
-        let turn = take_turn(&*actor, turn, &message.body, &run, &mut decoded);
+        let turn = take_turn(&*actor, turn, &message.body, &run, &mut state_cache);
         let turn_began = Instant::now();
         let outcome = match tokio::time::timeout(A::TIMEOUT, AssertUnwindSafe(turn).catch_unwind()).await {
             // The timer cannot interrupt a handler that blocks.
@@ -72,17 +72,17 @@ async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: Messag
     HostInput::Ran { fence, stamp, turns: Some(run.finish()) }
 }
 
-/// Handles one message. `decoded` caches the state that the previous turn has written, together with its JSON, so that
-/// the same JSON is not decoded twice.
+/// Handles one message. `state_cache` holds the state that the previous turn has written, together with its JSON, so
+/// that the same JSON is not decoded twice.
 async fn take_turn<A: DurableActor>(
     actor: &A,
     mut turn: Turn<A>,
     message: &[u8],
     run: &BatchRun,
-    decoded: &mut Option<(Bytes, A::State)>,
+    state_cache: &mut Option<(Bytes, A::State)>,
 ) -> Result<Handled, ActorFailure> {
     let stored = run.state()?;
-    let mut state = match (stored, decoded.take()) {
+    let mut state = match (stored, state_cache.take()) {
         (Some(stored), Some((json, state))) if stored == (&json, A::VERSION) => state,
         (Some((json, version)), _) => decode_state::<A>(json, version)?,
         (None, _) => A::State::default(),
@@ -94,26 +94,31 @@ async fn take_turn<A: DurableActor>(
 
     let reply = encode("reply", &reply).map_err(Failed)?;
     let effects = turn.effects.into_iter().collect::<Result<_, _>>().map_err(Failed)?;
-    let json = encode("state", &state).map_err(Failed)?;
+    let new_json = encode("state", &state).map_err(Failed)?;
+
     // The bytes of the JSON cannot tell whether the state has changed, because two equal hash maps may write their
     // entries in different orders. The canonical form does not depend on that order.
-    let is_unchanged = || canonical_before.is_some() && canonical_before == Canonical::of(&state);
+    let is_state_unchanged = || canonical_before.is_some() && canonical_before == Canonical::of(&state);
     // True if the `known` JSON stands for the new state: it has the same bytes, or it is the state from before the turn
     // in another order.
-    let is_same = |known: &Bytes| *known == json || (is_reordering(known, &json) && is_unchanged());
+    let encodes_new_state =
+        |known: &Bytes| *known == new_json || (is_reordering(known, &new_json) && is_state_unchanged());
     // A message that leaves the default state unchanged must not create an actor that does not exist.
-    if turn.is_deleted || (stored.is_none() && encode("state", &A::State::default()).is_ok_and(|it| is_same(&it))) {
+    if turn.is_deleted
+        || (stored.is_none() && encode("state", &A::State::default()).is_ok_and(|it| encodes_new_state(&it)))
+    {
         return Ok(Handled { reply, state: None, effects });
     }
+
     // If the state has not changed, its stored JSON is kept.
-    let json = stored
-        .filter(|&(known, version)| version == A::VERSION && is_same(known))
-        .map_or(&json, |(known, _)| known)
+    let json_to_store = stored
+        .filter(|&(known, version)| version == A::VERSION && encodes_new_state(known))
+        .map_or(&new_json, |(known, _)| known)
         .clone();
     // The new state must be readable again, or it would fail all later turns. For example, JSON cannot represent NaN.
     let unreadable = |error| Failed(format!("the new state cannot be read back from JSON: {error}"));
-    *decoded = Some((json.clone(), serde_json::from_slice(&json).map_err(unreadable)?));
-    Ok(Handled { reply, state: Some(json), effects })
+    *state_cache = Some((json_to_store.clone(), serde_json::from_slice(&json_to_store).map_err(unreadable)?));
+    Ok(Handled { reply, state: Some(json_to_store), effects })
 }
 
 /// Returns true if both slices have the same bytes, in any order.

@@ -393,34 +393,42 @@ impl OpenSteps {
     /// 3. The candidate returns, unless it is still working, or the attempt must first read the steps again.
     pub(crate) fn next(&self) -> NextStepEvent {
         let live = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
-        let polled = || live().filter(|(_, step)| !self.is_held(step));
-        let Some((rank, ticket)) = polled().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min() else {
-            return if polled().any(|(_, step)| step.phase == StepPhase::Beginning) {
+        let eligible = || live().filter(|(_, step)| !self.is_held(step));
+
+        // Choose the candidate.
+        let lowest_ranked = eligible().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min();
+        let Some((rank, candidate)) = lowest_ranked else {
+            return if eligible().any(|(_, step)| step.phase == StepPhase::Beginning) {
                 NextStepEvent::Begin
             } else {
                 let held = live().find(|(_, step)| self.is_held(step)).filter(|_| !self.has_active());
                 held.map_or(NextStepEvent::Nothing, |(ticket, _)| NextStepEvent::Held(*ticket))
             };
         };
-        let end = self.ends.by_name.get(&self.steps[&ticket].name).filter(|_| rank > 0).copied().unwrap_or_default();
+
+        // A step that was added before the candidate goes first.
+        let candidate_end =
+            self.ends.by_name.get(&self.steps[&candidate].name).filter(|_| rank > 0).copied().unwrap_or_default();
         let can_finish = |step: &OpenStep| !matches!(step.phase, StepPhase::Parked | StepPhase::Deferred);
-        let mut others = polled().filter(|(other, step)| **other != ticket && can_finish(step));
-        if let Some((&added, step)) = others.find(|(_, step)| self.is_added_before(step, end)) {
+        let mut others = eligible().filter(|(other, step)| **other != candidate && can_finish(step));
+        if let Some((&added, step)) = others.find(|(_, step)| self.is_added_before(step, candidate_end)) {
             return if step.phase == StepPhase::Active {
                 NextStepEvent::Await(added)
             } else {
                 NextStepEvent::Return(added, 0)
             };
         }
+
+        // Otherwise the candidate's phase decides.
         let may_have_ended = |step: &OpenStep| self.rank(step).is_none();
-        match self.steps[&ticket].phase {
+        match self.steps[&candidate].phase {
             // An end with a lower number is still unknown, and it may belong to another open step.
-            StepPhase::Returning if rank > self.ends.complete && polled().any(|(_, it)| may_have_ended(it)) => {
+            StepPhase::Returning if rank > self.ends.complete && eligible().any(|(_, it)| may_have_ended(it)) => {
                 NextStepEvent::Read
             }
-            StepPhase::Returning | StepPhase::Beginning => NextStepEvent::Return(ticket, rank),
+            StepPhase::Returning | StepPhase::Beginning => NextStepEvent::Return(candidate, rank),
             StepPhase::Parked | StepPhase::Deferred => NextStepEvent::Read,
-            StepPhase::Active | StepPhase::Halted => NextStepEvent::Await(ticket),
+            StepPhase::Active | StepPhase::Halted => NextStepEvent::Await(candidate),
         }
     }
 

@@ -166,31 +166,35 @@ impl Races {
     /// Compares the new losers of the last outcome with the stored races, and keeps those that must be stored.
     pub(crate) fn decide(&mut self) -> Result<(), Contradiction> {
         let Some(reaction) = self.reaction.as_ref().filter(|reaction| !reaction.is_decided) else { return Ok(()) };
-        let won_before = self.by_winner.get(&reaction.winner).copied();
+        let race_won_before = self.by_winner.get(&reaction.winner).copied();
         let has_same_losers = |race: &StoredRace| {
             self.is_pending(race) && race.win.losers.iter().all(|loser| reaction.losers.contains_key(loser))
         };
         // Find the stored race that this decision repeats: the one that this reaction has matched already, the one that
         // this step has won, or a pending one whose losers have all lost again.
-        let index = reaction.race.or(won_before).or_else(|| self.stored.iter().position(has_same_losers));
-        let stored_win = index.map(|index| &self.stored[index].win);
-        if won_before.is_none() {
+        let repeated_race = reaction.race.or(race_won_before).or_else(|| self.stored.iter().position(has_same_losers));
+        let stored_win = repeated_race.map(|index| &self.stored[index].win);
+        if race_won_before.is_none() {
             self.check_against_stored(reaction, stored_win)?;
         }
+
+        // Queue the losers that the stored race lacks, as far as it has room for them.
         let is_new = |loser: &&String| stored_win.is_none_or(|win| !win.losers.contains(*loser));
         let capacity = MAX_LOSERS.saturating_sub(stored_win.map_or(0, |win| win.losers.len()));
-        let losers: Vec<String> = reaction.losers.keys().filter(is_new).take(capacity).cloned().collect();
+        let new_losers: Vec<String> = reaction.losers.keys().filter(is_new).take(capacity).cloned().collect();
         // A race stays in the step of its first winner, even if a deployment has renamed that step.
         let winner = stored_win.map_or(&reaction.winner, |win| &win.winner).clone();
-        let is_open = losers.iter().any(|loser| self.started.contains(loser));
-        if !losers.is_empty() {
-            self.unstored.push(Win { winner, losers, is_open });
+        let is_open = new_losers.iter().any(|loser| self.started.contains(loser));
+        if !new_losers.is_empty() {
+            self.unstored.push(Win { winner, losers: new_losers, is_open });
         }
-        if let Some(index) = index {
+
+        // The stored race is no longer pending, and the reaction is decided.
+        if let Some(index) = repeated_race {
             self.stored[index].is_repeated = true;
         }
         if let Some(reaction) = &mut self.reaction {
-            (reaction.is_decided, reaction.race) = (true, index);
+            (reaction.is_decided, reaction.race) = (true, repeated_race);
         }
         Ok(())
     }

@@ -144,15 +144,17 @@ impl TaskCx {
     pub fn new(run: &RunOrder, cluster: impl Into<Arc<str>>, ending: impl Into<StopSignal>, client: Client) -> Self {
         let grant = &run.grant;
         let cluster: Arc<str> = cluster.into();
+
         // The idempotency key of the task is derived from its parent's step, or chosen by the submitter.
         let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
         let given_key = child_key.or_else(|| grant.once_key.clone());
         let key_or_default =
             |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
+
         // `resumes` names an earlier task whose step keys this task reuses, for example the original of a replay.
         // `key_round` counts the earlier tasks with this key whose steps were undone. Undone work must be done again,
         // and so must the work of a restarted task, so in both cases a suffix makes the keys of the steps new.
-        let step_key_prefix = run.options.resumes.as_ref().map(|earlier| {
+        let inherited_prefix = run.options.resumes.as_ref().map(|earlier| {
             let key = key_or_default(earlier.once_key.as_deref(), earlier.task);
             match run.options.key_round {
                 0 => key,
@@ -160,12 +162,13 @@ impl TaskCx {
             }
         });
         let step_key_prefix = match run.options.restarts {
-            0 => step_key_prefix,
-            round => {
-                let key = step_key_prefix.unwrap_or_else(|| key_or_default(given_key.as_deref(), grant.attempt.task));
-                Some(format!("{key}/round-{round}"))
+            0 => inherited_prefix,
+            restarts => {
+                let key = inherited_prefix.unwrap_or_else(|| key_or_default(given_key.as_deref(), grant.attempt.task));
+                Some(format!("{key}/round-{restarts}"))
             }
         };
+
         let once_key = given_key.map_or_else(OnceLock::new, OnceLock::from);
         let (effects, journal, pauses_on_errors, watches_cancellation, freed) = Default::default();
         let shared = Arc::new(SharedTaskCx {
@@ -178,6 +181,7 @@ impl TaskCx {
             watches_cancellation,
             freed,
         });
+
         let (reports, runtime) = (Reports::default(), Handle::try_current().ok());
         Self {
             attempt: grant.attempt,

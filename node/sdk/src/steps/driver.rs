@@ -223,11 +223,11 @@ impl<'a> WorkflowDriver<'a> {
     fn poll_turns(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
         let journal = self.cx.journal();
         let next = journal.open().next();
-        // `next` is what the open steps can do next, and `order` is its end number. New work comes after all stored
-        // steps, and zero means that there is no order to keep.
-        let order = match next {
+        // `next` is what the open steps can do next, and `end_number` is its place in the order. New work comes after
+        // all stored steps, and zero means that there is no order to keep.
+        let end_number = match next {
             NextStepEvent::Nothing => return Poll::Ready(()),
-            NextStepEvent::Return(_, order) => order,
+            NextStepEvent::Return(_, end_number) => end_number,
             NextStepEvent::Begin | NextStepEvent::Held(_) => u32::MAX,
             // The step that goes first still has work to do.
             NextStepEvent::Await(_) => 0,
@@ -241,25 +241,29 @@ impl<'a> WorkflowDriver<'a> {
                 return Poll::Pending;
             }
         };
+
         // If a stored step has ended earlier and the busy handler has not reached it yet, give the handler time to do
         // so.
-        let is_behind = || journal.open().lacks_end_before(order);
+        let is_handler_behind = || journal.open().lacks_end_before(end_number);
         let has_active = journal.open().has_active();
         // `Held` means that only the loser of a stored race could continue, which pauses the task (see
         // `handler::races`). To avoid that pause, the handler gets time to catch up even if it is not certain that it
         // is busy.
         let may_avert_pause = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
-        if (other_work == OtherWork::Certain || may_avert_pause) && !has_active && is_behind() {
+        let may_catch_up = other_work == OtherWork::Certain || may_avert_pause;
+        if may_catch_up && !has_active && is_handler_behind() {
             ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
-        } else if order > 0 {
+        } else if end_number > 0 {
             // A timer that has elapsed stays, so that the attempt does not wait for a removed step again.
             self.catching_up.take_if(|timer| !timer.is_elapsed());
         }
+
+        // Handle the effects of races, and then let the step proceed.
         match next {
             NextStepEvent::Held(ticket) => {
                 // The handler has not reached the stored winner in time. That does not prove that its code has changed,
                 // because it may just be slow. So the held step may begin, and is held again once it has an outcome.
-                let has_begun = may_avert_pause && is_behind() && journal.open().begin_held(ticket);
+                let has_begun = may_avert_pause && is_handler_behind() && journal.open().begin_held(ticket);
                 if !has_begun {
                     let contradiction = journal.open().contradiction_of(ticket);
                     journal.halt(pause_for(&contradiction));

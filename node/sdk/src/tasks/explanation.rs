@@ -203,9 +203,9 @@ impl ExplanationFacts {
     fn add_waits(&self, not_before: ClusterTime, reasons: &mut Vec<Reason>) {
         let kind = &self.task.kind;
         // A workflow is asleep while it waits for one of its steps, such as a sleep or a signal.
-        let (asleep, paused) = (self.asleep(), self.paused(not_before));
-        let (is_asleep, has_pause) = (asleep.is_some(), !paused.is_empty());
-        reasons.extend(asleep.into_iter().chain(paused));
+        let (sleep_reason, pause_reasons) = (self.asleep(), self.paused(not_before));
+        let (is_asleep, is_task_paused) = (sleep_reason.is_some(), !pause_reasons.is_empty());
+        reasons.extend(sleep_reason.into_iter().chain(pause_reasons));
         let held = self.details.as_ref().and_then(held_tasks::reason);
         if let Some(held) = held {
             let id = self.task.id;
@@ -220,13 +220,16 @@ impl ExplanationFacts {
             // It needs neither a worker nor a permit until it wakes.
             return;
         }
+
+        // The task is awake, so report what delays its next attempt.
         let obstacles = [self.plan_reasons(), self.limit_reasons(), Vec::from_iter(self.held_by_job())].concat();
         let may_start = not_before <= self.now && obstacles.is_empty() && !is_kind_paused && held.is_none();
         // `NEVER` means that the last attempt is still being undone. `self.plan_reasons()` then names the undo task.
-        if not_before > self.now && not_before != ClusterTime::NEVER && !has_pause {
+        let has_future_start = not_before > self.now && not_before != ClusterTime::NEVER;
+        if has_future_start && !is_task_paused {
             let span = not_before.since(self.now);
-            let last = self.since_suspension().find_map(|line| failure(line, ""));
-            let why = last.map(|last| format!(", because {last}")).unwrap_or_default();
+            let last_failure = self.since_suspension().find_map(|line| failure(line, ""));
+            let why = last_failure.map(|cause| format!(", because {cause}")).unwrap_or_default();
             reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
         }
         if let Some(StoppingAttempt { attempt, node, .. }) = self.details.as_ref().and_then(|known| known.stopping) {
@@ -271,15 +274,18 @@ impl ExplanationFacts {
         else {
             return Vec::new();
         };
+
         // Only one task with the key `one_per` may run at a time, and `running` is the task that has that key. It also
         // keeps the key while it sleeps or is closing.
-        let key = one_per.as_ref().zip(*running).map(|(key, running)| {
+        let key_reason = one_per.as_ref().zip(*running).map(|(key, holder)| {
             let key = key.escape_debug();
-            let is_reserved = self.steps.is_behind_sleeper || self.steps.closing_ahead.contains(&running);
-            let has = if is_reserved { "keeps" } else { "runs for" };
-            reason(ReasonCode::Limit, format!("{running} {has} `{key}`, and only one task per key may run at a time"))
+            let is_reserved = self.steps.is_behind_sleeper || self.steps.closing_ahead.contains(&holder);
+            let verb = if is_reserved { "keeps" } else { "runs for" };
+            reason(ReasonCode::Limit, format!("{holder} {verb} `{key}`, and only one task per key may run at a time"))
         });
-        let mut reasons: Vec<Reason> = key.into_iter().collect();
+        let mut reasons: Vec<Reason> = key_reason.into_iter().collect();
+
+        // A named limit can bound both the number of running tasks and the rate of starts.
         for LimitView { name, limit, taken, started, renewed, .. } in limits {
             let (name, Some(Limit { at_once, rate })) = (name.escape_debug(), limit) else { continue };
             if let Some(at_once) = at_once.filter(|at_once| *taken >= u64::from(*at_once)) {
@@ -293,6 +299,8 @@ impl ExplanationFacts {
                 reasons.push(reason(ReasonCode::Limit, text));
             }
         }
+
+        // If nothing is exhausted, the task only waits for its turn.
         if reasons.is_empty() && self.held_by_job().is_none() {
             let names: Vec<String> = limits.iter().map(|limit| format!("`{}`", limit.name.escape_debug())).collect();
             let text = format!("other tasks are ahead of it in the queue for {}", names.join(", "));

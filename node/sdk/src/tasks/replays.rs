@@ -87,32 +87,39 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
     for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
         let steps = steps_without_values(client, dead.task).await?;
         preview.failed_undos.extend(failed_undos_of(dead.task, &steps));
+
         // The position of `from_step`. That step and all later ones run again because the operator asks for it.
         let rerun_from =
             steps.iter().find(|step| Some(&step.name) == wanted.from_step.as_ref()).map(StepRecord::position);
         let is_before_rerun = |step: &StepRecord| rerun_from.is_none_or(|from| step.position() < from);
         // The finished steps that the replay keeps although the operator has not named them.
-        let is_unnamed = |step: &StepRecord| is_before_rerun(step) && !wanted.kept_steps.contains(&step.name);
-        let staying = Vec::from_iter(steps.iter().filter(|step| keeps_its_work(step) && is_unnamed(step)));
+        let is_kept_by_default = |step: &StepRecord| is_before_rerun(step) && !wanted.kept_steps.contains(&step.name);
+        let implicitly_kept =
+            Vec::from_iter(steps.iter().filter(|step| keeps_its_work(step) && is_kept_by_default(step)));
+
         for step in &steps {
             let can_be_kept = step.kind != StepKind::Run || matches!(step.outcome, Some(StepOutcome::Value(_)));
-            let is_kept = can_be_kept && wanted.kept_steps.contains(&step.name);
+            let is_kept_by_name = can_be_kept && wanted.kept_steps.contains(&step.name);
             // `Joined` is the outcome of a step with children. If the operator keeps such a step, its failed children
             // still run again. `is_discarded_failure` marks a failed step that every replay repeats.
-            let is_continued_by_name = is_kept && matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
-            let runs_again = step.is_discarded_failure || is_continued_by_name;
-            let mut repeat = |name: &String, is_in_child: bool| {
+            let is_continued_by_name =
+                is_kept_by_name && matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
+            let retries_failure = step.is_discarded_failure || is_continued_by_name;
+
+            let mut note_repeated = |name: &String, is_in_child: bool| {
                 preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
             };
             // `is_repeated_by_replay` marks a step that was not undone, but runs again because another step was undone.
             // In the `else` branch, the replay continues the step, and may repeat steps inside its children.
-            if step.is_repeated_by_replay && !is_kept {
-                repeat(&step.name, false);
-            } else if (runs_again || step.outcome.is_none()) && (is_kept || is_before_rerun(step)) {
-                step.repeated_in_children.iter().for_each(|path| repeat(path, true));
+            if step.is_repeated_by_replay && !is_kept_by_name {
+                note_repeated(&step.name, false);
+            } else if (retries_failure || step.outcome.is_none()) && (is_kept_by_name || is_before_rerun(step)) {
+                step.repeated_in_children.iter().for_each(|path| note_repeated(path, true));
                 preview.kept_in_children.extend(step.kept_in_children.iter().cloned());
             }
-            for later in staying.iter().filter(|later| runs_again && follows(later, step)) {
+
+            // Later steps keep their values, although the failed step before them may now succeed.
+            for later in implicitly_kept.iter().filter(|later| retries_failure && follows(later, step)) {
                 preview.kept_after_failures.entry(step.name.clone()).or_default().insert(later.name.clone());
             }
         }

@@ -63,6 +63,8 @@ impl SelfCheck {
             let due = Instant::now() + INTERVAL;
             tokio::time::sleep_until(due.into()).await;
             let lateness = due.elapsed();
+
+            // Collect the symptoms of the network, the disk and the late timer.
             let Some(status) = self.probe.status().await else { return };
             let (view, links, troubles) = (self.membership.members(), self.traces.links(), self.traces.troubles());
             let (mut symptoms, without_gossip) =
@@ -74,23 +76,27 @@ impl SelfCheck {
             let has_log = status.part != Part::Outside;
             symptoms.disk = disk.filter(|disk| has_log || *disk == SlowDisk::Hangs);
             symptoms.late_ms = late_ms.filter(|_| has_log);
+
             if slowness.needs_probe() || (has_log && slowness.needs_commit()) {
                 // The store is idle, and either has been for long or its last commit was slow. Only a new commit can
                 // show the state of the disk, so `sign` causes an empty one. The next check sees its duration.
                 drop(self.store.sign());
             }
+
             let stopped_commands_before = std::mem::replace(&mut stops_commands, slowness.stops_commands());
             if stops_commands != stopped_commands_before {
                 // The worker stops offering these task types to the master. An empty list lifts that.
                 let kinds = if stops_commands { vec![exec::KIND.to_owned()] } else { Vec::new() };
                 (self.tell_worker)(Input::Withhold(kinds));
             }
+
+            // Publish the findings. Changes of the symptoms are rate-limited, because gossip carries them.
             self.note_without_gossip(without_gossip);
-            let before = self.alarms.borrow().symptoms;
-            if symptoms != before && published_at.is_none_or(|at| at.elapsed() >= PUBLISH_PAUSE) {
+            let published_symptoms = self.alarms.borrow().symptoms;
+            if symptoms != published_symptoms && published_at.is_none_or(|at| at.elapsed() >= PUBLISH_PAUSE) {
                 published_at = Some(Instant::now());
                 self.alarms.send_modify(|alarms| alarms.symptoms = symptoms);
-                self.log(before, symptoms);
+                self.log(published_symptoms, symptoms);
             }
         }
     }

@@ -222,12 +222,14 @@ impl HttpState {
         let view = self.roster(headers).await?;
         let Roster { voters, learners, preferred, excluded, .. } = &view.roster;
         known.extend([voters, learners, preferred, excluded].into_iter().flatten().map(|&node| (node, String::new())));
+
+        // Select the nodes that `text` names. A foreigner matters only if no node of this cluster matches.
         let matches = |(node, name): &&(NodeId, String)| {
-            let number = node.to_string();
-            name == text || number == text || (text.len() >= PREFIX_MIN && number.starts_with(text))
+            let id = node.to_string();
+            name == text || id == text || (text.len() >= PREFIX_MIN && id.starts_with(text))
         };
-        let found: BTreeSet<NodeId> = known.iter().filter(matches).map(|(node, _)| *node).collect();
-        if let Some((node, _)) = foreign.iter().find(matches).filter(|_| found.is_empty()) {
+        let matching_nodes: BTreeSet<NodeId> = known.iter().filter(matches).map(|(node, _)| *node).collect();
+        if let Some((node, _)) = foreign.iter().find(matches).filter(|_| matching_nodes.is_empty()) {
             let ours = self.node.status().await.map_or(ClusterId::NONE, |status| status.cluster);
             let (cluster, theirs) = (&self.node.identity().cluster, &foreigners[node]);
             let message = format!(
@@ -236,39 +238,45 @@ impl HttpState {
             );
             return Err(Diagnostic::new(Code::Conflict, message).hint("`tenure members` marks nodes of other clusters"));
         }
-        if found.is_empty() {
+        if matching_nodes.is_empty() {
             let names: BTreeSet<String> =
                 known.into_iter().map(|(_, name)| name).filter(|name| !name.is_empty()).collect();
             let names: Vec<String> = names.into_iter().collect();
             return Err(Diagnostic::new(Code::NotFound, format!("no node `{}`", text.escape_debug()))
                 .hint(format!("known nodes: {}", names.join(", "))));
         }
+
         // If a voter died before this node started, this node does not know its name. That voter may be the one that
         // the operator means, so a demotion or removal by name is refused. `short` is the abbreviated id, which does
         // not count as a name.
         let has_name =
             |node: NodeId| known.iter().any(|(other, name)| *other == node && !name.is_empty() && *name != short(node));
-        let nameless =
+        let nameless_voter =
             view.seats.iter().find(|seat| !seat.is_here && voters.contains(&seat.node) && !has_name(seat.node));
         let is_by_name = known.iter().any(|(node, name)| name == text && *name != short(*node));
-        if let Some(seat) = nameless.filter(|_| is_by_name && aim != Aim::LiveNode) {
+        if let Some(seat) = nameless_voter.filter(|_| is_by_name && aim != Aim::LiveNode) {
             let message = format!("`{}` may be the name of voter {}, which is down", text.escape_debug(), seat.node);
             return Err(Diagnostic::new(Code::Usage, message)
                 .cause("this node does not know the name of that voter")
                 .hint("use the id of the node instead: `tenure members` shows the ids"));
         }
-        let namesakes: Vec<Namesake> = found.into_iter().map(|node| Namesake::new(node, &view, &members)).collect();
-        let lines = || namesakes.iter().map(ToString::to_string);
+
+        // If several nodes match, the aim decides between them.
+        let namesakes: Vec<Namesake> =
+            matching_nodes.into_iter().map(|node| Namesake::new(node, &view, &members)).collect();
+        let descriptions = || namesakes.iter().map(ToString::to_string);
         match choose_namesake(&namesakes, aim) {
             Some(node) if namesakes.len() == 1 => Ok(SelectedNode { node, note: None }),
             Some(node) => {
-                let note = format!("`{text}` names {}; using {node}", lines().collect::<Vec<_>>().join(" and "));
+                let note = format!("`{text}` names {}; using {node}", descriptions().collect::<Vec<_>>().join(" and "));
                 Ok(SelectedNode { node, note: Some(note) })
             }
             None => {
                 let diagnostic =
                     Diagnostic::new(Code::Usage, format!("`{}` names {} nodes", text.escape_debug(), namesakes.len()));
-                Err(lines().fold(diagnostic, Diagnostic::cause).hint("use the id of the node, or more of its digits"))
+                Err(descriptions()
+                    .fold(diagnostic, Diagnostic::cause)
+                    .hint("use the id of the node, or more of its digits"))
             }
         }
     }

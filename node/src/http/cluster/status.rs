@@ -45,19 +45,23 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
     let id_strings = |list: &[NodeId]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let checks = readiness::checks(&*state.node, Duration::ZERO);
-    let (configuration, version, checks, pauses) =
-        futures_util::join!(voters_and_learners(&state, &status), version(&state, &status), checks, state.pauses());
+
+    let run_checks = readiness::checks(&*state.node, Duration::ZERO);
+    let ((voters, learners), version, checks, pauses) =
+        futures_util::join!(voters_and_learners(&state, &status), version(&state, &status), run_checks, state.pauses());
     let drained = state.still_drained(pauses.workers).await;
-    let (voters, learners) = configuration;
     let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
+
     // `master_fresh` is true if the known leader is working as the master, as far as this node can tell.
     let has_master = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
-    let waits_for = (!has_master).then(|| state.node.explain_no_master(&status, "there is no master at the moment"));
+    let why_no_master =
+        (!has_master).then(|| state.node.explain_no_master(&status, "there is no master at the moment"));
+
     let (tasks, memory, archive) = futures_util::join!(task_counts(&state), memory(&state), archive(&state));
     let dead_task_bytes = archive.as_ref().map_or(0, |archive| archive.dead_task_bytes);
     let memory = memory.map(|memory| MemoryStatus { dead_task_bytes, ..memory });
     let now = tasks.as_ref().map(|tasks| ClusterTime(tasks.time_ms));
+
     Ok(Status {
         schema: Schema,
         cluster: identity.cluster.clone(),
@@ -83,7 +87,7 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult
         snapshot: status.snapshot,
         version,
         fetching: status.fetching.map(Fetching::from),
-        waits_for: waits_for.map(WaitsFor::from),
+        waits_for: why_no_master.map(WaitsFor::from),
         tasks,
         memory,
         archive: archive.zip(now).map(|(archive, now)| ArchiveStatus::new(&archive, now)),

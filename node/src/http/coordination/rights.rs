@@ -87,6 +87,8 @@ async fn claim(
     };
     let value = bytes(new.value, new.value_encoding.as_ref())?;
     let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
+
+    // With `stay`, the response does not wait for the grant, and the claim stays in the queue.
     let client = state.client(&headers);
     let (claim, claim_state) = if let Some(key) = IdempotencyKey::from_request(&state, &client, &headers).await? {
         claim_with_key(&state, (&client, &headers), key, request).await?
@@ -98,11 +100,13 @@ async fn claim(
         // Without `keep`, dropping the handle would give up the claim.
         (handle.keep(), grant.map_or(ClaimState::Waiting, ClaimState::Held))
     } else {
-        let take = ClaimHandle::take(&client, request);
-        let taken = if new.wait_ms == 0 { take.await } else { until_outage(&state, &headers, take).await? };
-        let (handle, grant) = explained(&state, &client, &right, taken).await?;
+        let await_grant = ClaimHandle::take(&client, request);
+        let outcome =
+            if new.wait_ms == 0 { await_grant.await } else { until_outage(&state, &headers, await_grant).await? };
+        let (handle, grant) = explained(&state, &client, &right, outcome).await?;
         (handle.keep(), ClaimState::Held(grant))
     };
+
     let answer = Claim { session: Some(session.to_string()), ..claim_answer(&right, claim, claim_state) };
     let status = if new.stay { StatusCode::ACCEPTED } else { StatusCode::CREATED };
     Ok(CustomResponse::new(answer).status(status))

@@ -51,6 +51,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult {
     let mut page = MetricsPage::new(RECORDER.render());
+
+    // The metrics that every node reports.
     let (status, stats) = tokio::join!(state.node.status(), state.node.stats());
     let has_master = status.as_ref().is_some_and(|status| status.master_fresh);
     if let Some(status) = &status {
@@ -60,25 +62,28 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
     if page.begin("tenure_audit_lines_dropped_total") {
         page.sample("tenure_audit_lines_dropped_total", &[], security::audit::dropped());
     }
-    if let Some(Stats { state: stats, tasks }) = stats {
-        let stats = restrict_to_prefix(&state, stats).await;
+    if let Some(Stats { state: state_stats, tasks: task_times }) = stats {
+        let stats = restrict_to_prefix(&state, state_stats).await;
         add_tasks(&mut page, &stats);
-        add_times(&mut page, &tasks);
+        add_times(&mut page, &task_times);
         add_quota(&mut page, &stats.room);
         add_archive(&mut page, &stats.archive, stats.summary.time);
         add_limits(&mut page, &stats.limits);
         actor_metrics::add(&mut page, &stats);
     }
+
     // Only nodes that store the log report the following metrics. Otherwise the scrapes of thousands of other nodes
     // would all send their reads to those few.
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
-        let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
+        let read_runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
         let workers = CachedWorkers::default();
-        let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
-        let prefixes = tokio::time::timeout(TIMEOUT, client.prefix_quotas());
-        let problem_counts = problems::for_metrics(&state, &status, state.client(&headers), &workers);
-        let (problem_counts, runs, resources, prefixes) = tokio::join!(problem_counts, runs, resources, prefixes);
+        let read_resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
+        let read_prefixes = tokio::time::timeout(TIMEOUT, client.prefix_quotas());
+        let count_problems = problems::for_metrics(&state, &status, state.client(&headers), &workers);
+        let (problem_counts, runs, resources, prefixes) =
+            tokio::join!(count_problems, read_runs, read_resources, read_prefixes);
+
         add_problems(&mut page, problem_counts);
         if let Ok(Ok(resources)) = resources {
             resources.add_to(&mut page);
@@ -92,6 +97,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
             schedule_metrics::add(&mut page, &runs.schedules);
         }
     }
+
     let response = ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response();
     Ok(if has_master { response } else { stale::marked(response).await })
 }

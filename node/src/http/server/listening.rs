@@ -112,7 +112,7 @@ pub(crate) async fn serve(
         Err(error) => return tracing::error!(%error, "cannot serve HTTP"),
     };
     let reserve_app = reserved_app(app.clone(), limits);
-    let (unrestricted, reserve) =
+    let (unrestricted_capacity, reserve_capacity) =
         (Arc::new(Semaphore::new(limits.connections)), Arc::new(Semaphore::new(limits.reserve)));
     // Without encryption, all clients are on this machine, or the operator trusts the network.
     let newcomers_max = if https.is_some() { (limits.connections / 4).max(1) } else { usize::MAX };
@@ -120,24 +120,29 @@ pub(crate) async fn serve(
     let mut warnings = ThrottledWarning::default();
     let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, limits.connections)));
     let mut open_connections = OpenConnections { connections: JoinSet::new(), handshakes, stop: stop.clone() };
+
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
             Some(_) = open_connections.connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
-                    // `count` is the number of newcomers from this address. Beyond their limit, they use the reserve.
-                    let (connection, count) = newcomers.add(from);
-                    if count > newcomers_max {
-                        warnings.log(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
-                    } else if let Ok(capacity) = unrestricted.clone().try_acquire_owned() {
+                    // A newcomer is a connection that has sent no valid token yet. If its address has too many, or if
+                    // all unrestricted connections are in use, it falls through to the reserve.
+                    let (connection, newcomer_count) = newcomers.add(from);
+                    if newcomer_count > newcomers_max {
+                        let ip = from.ip();
+                        warnings.log(&format!("{newcomer_count} HTTPS connections from {ip} have sent no valid token"));
+                    } else if let Ok(capacity) = unrestricted_capacity.clone().try_acquire_owned() {
                         let permit = ConnectionPermit { _capacity: capacity, head: limits.head, is_short: false };
                         open_connections.add(stream, connection, &app, permit);
                         continue;
                     } else {
                         warnings.log(&format!("{}; {}", limits.in_words(), limits.cause()));
                     }
-                    if let Ok(capacity) = reserve.clone().try_acquire_owned() {
+
+                    // A connection from the reserve serves one short request.
+                    if let Ok(capacity) = reserve_capacity.clone().try_acquire_owned() {
                         let head = limits.head.min(SHORT_MAX);
                         let permit = ConnectionPermit { _capacity: capacity, head, is_short: true };
                         open_connections.add(stream, connection, &reserve_app, permit);
@@ -161,11 +166,12 @@ pub(crate) async fn serve(
             }
         }
     }
+
     // The kernel would reset the connections that are still queued when the listener closes, so accept them first.
     if let Ok(listener) = listener.into_std() {
         while let Ok((stream, from)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            let (Ok(stream), Ok(capacity)) = (stream, unrestricted.clone().try_acquire_owned()) else { break };
+            let (Ok(stream), Ok(capacity)) = (stream, unrestricted_capacity.clone().try_acquire_owned()) else { break };
             let permit = ConnectionPermit { _capacity: capacity, head: limits.head, is_short: false };
             open_connections.add(stream, newcomers.add(from).0, &app, permit);
         }

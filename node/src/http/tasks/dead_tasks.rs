@@ -49,9 +49,11 @@ async fn replay(
         state.answer(replays::describe_dead(&client, &tasks)).await?
     };
     let is_preview = wanted.preview;
-    let wanted = ReplaySettings { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
+    let settings = ReplaySettings { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
+
+    // A preview only reports what a replay would repeat and keep.
     if is_preview {
-        let preview = state.answer(replays::preview(&client, &dead, &wanted)).await?;
+        let preview = state.answer(replays::preview(&client, &dead, &settings)).await?;
         let repeated_steps = preview.repeated.into_iter().map(|((name, is_in_child), tasks)| {
             let mut step = RepeatedStep::new(name, &tasks);
             step.is_in_child = is_in_child;
@@ -73,10 +75,12 @@ async fn replay(
             ..ReplayedTasks::default()
         });
     }
+
+    // Replay the tasks, and list each one in the response as replayed or left out.
     let keys = Vec::from_iter(dead.iter().map(|it| (it.task, it.definition.chosen_key().map(str::to_owned))));
-    let results = state.answer(replays::replay(&client, dead, &wanted)).await?;
+    let results = state.answer(replays::replay(&client, dead, &settings)).await?;
     let mut answer = ReplayedTasks::default();
-    let mut new = Vec::new();
+    let mut new_tasks = Vec::new();
     for (task, key) in keys {
         let id = task.to_string();
         // `need` is the task because of which this one was not replayed: a dependency without a result, its parent,
@@ -86,7 +90,7 @@ async fn replay(
         match results[&task] {
             result @ (Replayed::Submitted(submitted) | Replayed::Without(submitted, _)) => {
                 let Submitted { task: replay, fresh } = submitted;
-                new.extend(fresh.then_some(replay));
+                new_tasks.extend(fresh.then_some(replay));
                 answer.tasks.push(ReplayedTask {
                     id,
                     replay: replay.to_string(),
@@ -102,9 +106,10 @@ async fn replay(
             _ => answer.left_out.push(left_out(task)),
         }
     }
+
     // The client's next request must end before the first new task. Otherwise it could find the replays themselves.
-    let before = before.into_iter().chain(new).min().filter(|_| next.is_some());
-    Ok(ReplayedTasks { next, before: before.map(|task| task.to_string()), ..answer })
+    let next_before = before.into_iter().chain(new_tasks).min().filter(|_| next.is_some());
+    Ok(ReplayedTasks { next, before: next_before.map(|task| task.to_string()), ..answer })
 }
 
 /// Returns the warning for a replay that runs without the result of a task on which the dead task depended.
@@ -174,6 +179,8 @@ async fn select_tasks(
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
     let before = before.as_deref().map(task_id).transpose()?;
     let has_conditions = kind.is_some() || since_ms.is_some() || after.is_some() || before.is_some();
+
+    // The request names its tasks.
     if !tasks.is_empty() {
         if has_conditions || *lost || *all {
             return Err(Diagnostic::new(Code::Usage, "`tasks` cannot be combined with conditions"));
@@ -182,15 +189,17 @@ async fn select_tasks(
         let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
         return Ok(SelectedTasks { tasks, next: None, before: None, choice });
     }
+
+    // Otherwise they are searched for. `lost` alone does not count as a condition.
     if !has_conditions && !*all {
         return Err(Diagnostic::new(Code::Usage, "there is no condition, so the request would affect all dead tasks")
             .hint("name the tasks, or select all of them, as in `tenure task dead replay --all` (`\"all\": true`)"));
     }
-    let wanted =
+    let conditions =
         DeadTasks { kind: kind.clone(), since: since_ms.map(Duration::from_millis), after, before, lost: *lost };
     // The response must arrive before the client gives up.
     let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
-    let found = state.answer(find(client, &wanted, FOUND_MAX, timeout)).await?;
+    let found = state.answer(find(client, &conditions, FOUND_MAX, timeout)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
     Ok(SelectedTasks { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
 }

@@ -81,6 +81,8 @@ async fn register(
     }
     let defaults = checked_defaults(defaults, &kinds)?;
     let (resources, gpu_ids) = checked_resources(resources, gpu_ids)?;
+
+    // Check that this node and the cluster can take the worker.
     if state.node.is_leaving() {
         return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
     }
@@ -89,6 +91,8 @@ async fn register(
         return Err(Diagnostic::new(Code::Invalid, "a worker cannot offer resources before cluster version 8")
             .hint("upgrade all nodes, or register without resources"));
     }
+
+    // Build the registration. For a move, it includes the attempts that the worker keeps.
     let can_move = can_move || resume.is_some();
     let moved = match resume {
         Some(resumed) => Some(state.answer(look_up_move(&client, resumed)).await?.ok_or_else(session_ended_error)?),
@@ -114,28 +118,30 @@ async fn register(
         ttl: ttl_ms.map_or(DEFAULT_TTL, Duration::from_millis),
         can_move,
     };
-    let (is_move, ttl) = (moved.is_some(), program.ttl);
+    let (is_move, requested_ttl) = (moved.is_some(), program.ttl);
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
-    let new = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
+    let request = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
+
     // If this wait is abandoned, the worker's session ends because the worker stays silent. A worker that has moved may
     // still run its attempts until then.
-    let (worker, ttl) = tokio::select! {
+    let (secret_id, granted_ttl) = tokio::select! {
         biased;
-        registered = state.in_time(&headers, state.node.http_workers().register(new)) => registered?,
+        registered = state.in_time(&headers, state.node.http_workers().register(request)) => registered?,
         // A moving worker would wait for this response until its lease ends. If this node has no master, it fails
         // early, so that the worker can try another node, which may still reach the master.
-        why = state.until_no_master((ttl / 5).max(MASTER_CHECK_MIN)), if is_move => return Err(why),
+        why = state.until_no_master((requested_ttl / 5).max(MASTER_CHECK_MIN)), if is_move => return Err(why),
     };
-    let (id, node) =
-        (gets_session.then(|| worker_id(&worker, token).to_string()), state.node.identity().node.to_string());
+
+    let public_id = gets_session.then(|| worker_id(&secret_id, token).to_string());
+    let node = state.node.identity().node.to_string();
     let answer = RegisteredWorker {
         schema: Schema,
-        worker,
-        id,
+        worker: secret_id,
+        id: public_id,
         knows_parents,
         knows_prefetch: gets_session,
         knows_stopping: gets_session,
-        ttl_ms: millis(ttl),
+        ttl_ms: millis(granted_ttl),
         node,
         knows_retries: true,
     };

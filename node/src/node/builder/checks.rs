@@ -105,6 +105,8 @@ impl Builder {
     pub(super) fn check(&mut self) -> Result<Checked, Diagnostic> {
         self.check_limits()?;
         self.expand_paths()?;
+
+        // The address for other nodes, and the protection of its traffic.
         let uses_join_token = self.uses_join_token()?;
         let keyring = secret_files::open(&self.cluster, self.secret.clone(), self.certificates.clone())?;
         let may_leave = keyring.is_some() || uses_join_token || self.is_insecure;
@@ -118,22 +120,24 @@ impl Builder {
         if reachable_at.ip().is_unspecified() {
             return Err(start_errors::not_reachable(reachable_at));
         }
+
         self.check_join_list(reachable_at)?;
         // Without a join list, the node would have to create a cluster, which needs its vote. The exception is an
         // existing data directory, which may hold a cluster or an earlier join list.
-        if self.never_votes
-            && self.join.is_empty()
-            && !uses_join_token
-            && !self.data_directory().is_some_and(Path::exists)
-        {
+        let has_cluster_to_join = !self.join.is_empty() || uses_join_token;
+        if self.never_votes && !has_cluster_to_join && !self.data_directory().is_some_and(Path::exists) {
             return Err(config_error("a node with --never-vote cannot create a cluster".to_owned())
                 .hint("name the voters of its cluster with --join"));
         }
+
+        // The addresses for clients.
         let advertise_http =
             self.advertise_http.as_deref().map(|address| resolve("advertise-http", address)).transpose()?;
         let http = self.http_address()?;
         let zookeeper = self.zookeeper.as_ref().map(|port| resolve("zookeeper", port.address())).transpose()?;
         check_distinct(&[("listen", Some(listen)), ("http", http), ("zookeeper", zookeeper)])?;
+
+        // The worker's offer, and the store for files.
         let (resources, gpu_ids) = self.offered_resources()?;
         let offer = self.offer(resources)?;
         let store =

@@ -167,32 +167,38 @@ impl HttpWorkers {
         if worker.polls != poll_number || worker.recent_exchanges.is_outdated(Instant::now(), abandoning) {
             return Ok(Some(Vec::new()));
         }
+
+        // Count the attempts that the response may have.
         let takes_slot = |relayed: &&Relayed| {
             relayed.is_running_at(id) && relayed.loan == Loan::None && !relayed.is_unanswered(id, poll)
         };
-        let taken_slots =
-            if poll.prefetch { 0 } else { attempts.of_owner(worker.address()).filter(takes_slot).count() };
-        let capacity = poll.max.min((worker.intake.slots as usize).saturating_sub(taken_slots));
+        let busy_slots = if poll.prefetch { 0 } else { attempts.of_owner(worker.address()).filter(takes_slot).count() };
+        let capacity = poll.max.min((worker.intake.slots as usize).saturating_sub(busy_slots));
+
         // Attempts from an unread response come first. If one of them did not fit, it would count as dropped at the
         // next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
             attempts.of_owner_mut(worker.address()).partition(|relayed| relayed.is_unanswered(id, poll));
         let queued = others.into_iter().filter(|relayed| relayed.is_free_for(worker));
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let (mut response, mut bytes) = (Vec::new(), 0);
         for relayed in repeated.into_iter().chain(queued).filter(|relayed| !relayed.attempt.cx.is_cancelled()) {
             bytes += relayed.attempt.payload.len() + protocol::state::header_bytes(relayed.attempt.cx.headers());
-            if taken.len() == capacity || !taken.is_empty() && bytes > FETCHED_MAX {
+            // The first attempt is sent whatever its size.
+            let is_too_large = !response.is_empty() && bytes > FETCHED_MAX;
+            if response.len() == capacity || is_too_large {
                 break;
             }
             self.begin(relayed, Duration::ZERO);
             relayed.holder = Some(id.to_owned());
             self.step(relayed, HandoutInput::Fetched(poll.key));
-            taken.push(relayed.attempt.clone());
+            response.push(relayed.attempt.clone());
         }
-        if !abandoning.is_empty() && taken.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
+
+        // An at-most-once attempt would be lost if the worker abandoned this poll, so such a response is noted.
+        if !abandoning.is_empty() && response.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
             worker.recent_exchanges.note_answer(Instant::now());
         }
-        Ok(Some(taken).filter(|taken| !taken.is_empty()))
+        Ok(Some(response).filter(|response| !response.is_empty()))
     }
 }
 

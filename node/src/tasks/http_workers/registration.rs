@@ -104,15 +104,20 @@ impl HttpWorkers {
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
         let address =
             Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
+
         let mut table = self.table.lock();
         self.check(&table, &offer, gets_session)?;
-        if table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves)) {
+        let is_superseded =
+            table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves));
+        if is_superseded {
             return Err(Diagnostic::new(
                 Code::Busy,
                 "the worker has already resumed at this node with this or a higher `moves`",
             )
             .hint("increase `moves` with every retry"));
         }
+
+        // Build the worker's record.
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
         // `intake` holds the facts that determine how many slots the worker offers. A worker that is *away* gets no
@@ -142,8 +147,10 @@ impl HttpWorkers {
             has_heartbeats: moved.is_some(),
             stay,
         };
+
+        // Add it to the table and the state machine, and end its earlier stay.
         let changed_address = worker.address();
-        let earlier = table.workers.insert(id.clone(), worker);
+        let replaced = table.workers.insert(id.clone(), worker);
         if gets_session {
             table.secrets.insert(address.worker, id.clone());
             if offer.label.is_empty() {
@@ -154,10 +161,12 @@ impl HttpWorkers {
             // would otherwise count as failures.
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         }
-        if let Some(earlier) = earlier {
-            self.hand_back_unserved(&mut table, earlier.address());
+        if let Some(replaced) = replaced {
+            self.hand_back_unserved(&mut table, replaced.address());
         }
         self.update(&mut table, changed_address);
+
+        // Begin its lease.
         let sign = self.record_sign_of_life(&mut table, &id, token)?;
         drop(table);
         tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, renewals)));
@@ -261,38 +270,47 @@ impl HttpWorkers {
     /// Refuses a worker that is invalid, or for which this node has no capacity.
     fn check(&self, table: &HttpWorkerTable, offer: &WorkerOffer, gets_session: bool) -> Result<(), Diagnostic> {
         let WorkerOffer { slots, kinds, labels, resources, .. } = offer;
-        let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
-        let full = |why: String| Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
+        let invalid = |why: String| Err(Diagnostic::new(Code::Invalid, why));
+        let over_quota = |why: String| Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
+
+        // The offer must be valid.
         if kinds.is_empty() || *slots == 0 || *slots > SLOTS_MAX {
-            return wrong(format!("a worker has at least one kind of task and 1 to {SLOTS_MAX} slots"));
+            return invalid(format!("a worker has at least one kind of task and 1 to {SLOTS_MAX} slots"));
         }
         let kind_max = if gets_session { MAX_KIND } else { SHARED_KIND_MAX };
         if let Some(kind) = kinds.iter().find(|kind| kind.is_empty() || kind.len() > kind_max) {
-            return wrong(format!("the kind `{}` must have 1 to {kind_max} bytes", kind.escape_debug()));
+            return invalid(format!("the kind `{}` must have 1 to {kind_max} bytes", kind.escape_debug()));
         }
         if let Some(kind) = kinds.intersection(&self.own_kinds).next() {
-            return wrong(format!("this node runs the kind `{kind}` itself"));
+            return invalid(format!("this node runs the kind `{kind}` itself"));
         }
         if let Some(label) = labels.keys().find(|label| label.starts_with("tenure.")) {
-            return wrong(format!("the label `{}` is reserved for Tenure", label.escape_debug()));
+            return invalid(format!("the label `{}` is reserved for Tenure", label.escape_debug()));
         }
-        let all_labels = self.own_labels.iter().chain(labels.keys()).collect_tree::<BTreeSet<_>>().len();
-        let most = offer.max_labels();
-        if !resources.is_empty() && all_labels > most {
-            return wrong(format!(
-                "the worker and its node have {all_labels} labels, but its resources leave only {most}"
+        let label_count = self.own_labels.iter().chain(labels.keys()).collect_tree::<BTreeSet<_>>().len();
+        let labels_max = offer.max_labels();
+        if !resources.is_empty() && label_count > labels_max {
+            return invalid(format!(
+                "the worker and its node have {label_count} labels, but its resources leave only {labels_max}"
             ));
         }
+
+        // This node must have capacity for it.
         if !gets_session {
-            let known = table.workers.values().flat_map(|worker| &worker.kinds).chain(kinds);
-            if known.collect_tree::<BTreeSet<_>>().len() > self.kinds_max {
-                return full(format!("in cluster version 3, a node has HTTP workers for {} kinds", self.kinds_max));
+            let all_kinds = table.workers.values().flat_map(|worker| &worker.kinds).chain(kinds);
+            if all_kinds.collect_tree::<BTreeSet<_>>().len() > self.kinds_max {
+                return over_quota(format!(
+                    "in cluster version 3, a node has HTTP workers for {} kinds",
+                    self.kinds_max
+                ));
             }
         }
-        let used: u32 =
+        let registered_slots: u32 =
             table.workers.values().filter(|worker| !worker.intake.is_closed).map(|worker| worker.intake.slots).sum();
-        if table.workers.len() >= WORKERS_MAX || used + slots > ALL_SLOTS_MAX {
-            return full(format!("a node has at most {WORKERS_MAX} HTTP workers with {ALL_SLOTS_MAX} slots together"));
+        if table.workers.len() >= WORKERS_MAX || registered_slots + slots > ALL_SLOTS_MAX {
+            return over_quota(format!(
+                "a node has at most {WORKERS_MAX} HTTP workers with {ALL_SLOTS_MAX} slots together"
+            ));
         }
         Ok(())
     }

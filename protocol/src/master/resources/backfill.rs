@@ -3,6 +3,7 @@
 //!
 //! Suppose that a task needs 8 CPUs, and no worker has that many free. The master gives it an *earmark*, a reservation
 //! at one worker, which *collects* the resources there as they become free. They would be idle until all 8 are free.
+//! The amounts that an earmark has collected, or is collecting now, are *reserved*. The field `kept` holds them.
 //!
 //! The time limits of a worker's attempts determine the **latest start** of an earmark: the time by which its resources
 //! are certainly free. Another task may start if its own time limit ends by then, or if it leaves enough resources at
@@ -19,9 +20,9 @@
 //!
 //! # Invariants
 //!
-//! * The reserved amounts shrink only when the task asks for less, which happens when the margin that it must leave for
-//!   the children of waiting parents shrinks (M14). Otherwise, a task that borrows a collected GPU would make the
-//!   earmark release its CPUs.
+//! * The reserved amounts shrink only when the task asks for less. Otherwise, a task that borrows a collected GPU would
+//!   make the earmark release its CPUs. The request can change because it includes a margin: a task that borrows from
+//!   waiting parents must leave memory and devices for their children (M14).
 
 use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
@@ -32,14 +33,15 @@ use crate::types::{ClusterTime, TaskId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmark {
     pub(in crate::master) task: TaskId,
-    /// The amounts that the task has collected, or is collecting.
+    /// The reserved amounts: those that the task has collected, or is collecting.
     pub(in crate::master) kept: Resources,
     /// The time by which they are free, if it is known.
     pub(in crate::master) latest_start: Option<ClusterTime>,
     /// The amounts that other tasks may hold beyond that time. For example, if 10 CPUs are free by then and 8 are
     /// reserved, the surplus is 2 CPUs.
     surplus: Resources,
-    /// True while the task waits for the permits that it has claimed.
+    /// True while the task is next in line for the permits of a concurrency or rate limit. It cannot start yet, but
+    /// keeps its earmark, so that the resources are free when it gets the permits.
     pub(super) lacks_permits: bool,
     /// True if the earmark blocks only tasks without a parent (`Depth::TOP`), because its task waits for permits or for
     /// parents to end. The children of these parents must be able to start.
@@ -69,24 +71,30 @@ impl Earmark {
     /// `earlier` earmarks of this worker get their resources first.
     pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], forecast: &ResourceForecast<'_>) {
         let reserved_earlier: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
-        let free = forecast.free(&forecast.used, &reserved_earlier);
-        // If the devices are free and time limits show when the rest will be, everything is reserved immediately. Tasks
-        // that end in time can still use it.
-        let is_foreseeable = free.covers_devices(asked) && forecast.earliest_with(asked, &reserved_earlier).is_some();
-        let collected = if is_foreseeable { asked.clone() } else { collected_from(&free, asked) };
-        // The reservation grows to the collected amount, but never exceeds what the task asks for.
-        for (name, amount) in asked.iter() {
-            self.kept.set(name, self.kept.get(name).max(collected.get(name)).min(amount));
+        let free_now = forecast.free(&forecast.used, &reserved_earlier);
+
+        // Decide how much to reserve. If the devices are free and time limits show when the rest will be, everything is
+        // reserved immediately. Tasks that end in time can still use it.
+        let is_foreseeable =
+            free_now.covers_devices(asked) && forecast.earliest_with(asked, &reserved_earlier).is_some();
+        let to_reserve = if is_foreseeable { asked.clone() } else { collected_from(&free_now, asked) };
+        // The reservation grows to `to_reserve`, but never exceeds what the task asks for.
+        for (name, asked_amount) in asked.iter() {
+            self.kept.set(name, self.kept.get(name).max(to_reserve.get(name)).min(asked_amount));
         }
+
         self.is_weak = self.lacks_permits || forecast.offer.needs_parents_to_end(asked);
-        self.is_complete = !self.is_weak && free.covers(asked);
-        let (time, free_then) = forecast.earliest_with(&self.kept, &reserved_earlier).unzip();
-        self.latest_start = time;
+        self.is_complete = !self.is_weak && free_now.covers(asked);
+
+        // Find out when the reserved amounts are free, and how much is left beside them.
+        let (latest_start, free_at_start) = forecast.earliest_with(&self.kept, &reserved_earlier).unzip();
+        self.latest_start = latest_start;
         // The surplus is normally based on what is free at the latest start. There is one exception. A parent that
         // waits for its children lends its CPUs to other tasks, so they count as free already, and the forecast would
         // count them again at the parent's end. In that case, as with an unknown latest start, the present free amounts
         // are used.
-        self.surplus = free_then.filter(|_| forecast.offer.held_by_parents.cpus == 0).unwrap_or(free);
+        let parents_lend_cpus = forecast.offer.held_by_parents.cpus != 0;
+        self.surplus = free_at_start.filter(|_| !parents_lend_cpus).unwrap_or(free_now);
         self.surplus -= &self.kept;
     }
 

@@ -372,6 +372,8 @@ impl KnownNodes {
             acked: BTreeMap::from([(self.node, Nanos::NEVER)]),
             ..CheckedNodes::default()
         };
+
+        // Sort the followers by how well they respond.
         for follower in consensus.followers(now) {
             facts.acked.insert(follower.node, follower.acked);
             if follower.is_heard {
@@ -385,23 +387,26 @@ impl KnownNodes {
                 facts.caught_up.insert(follower.node);
             }
         }
+
         // A candidate must be new to the log, must run a build that speaks the cluster's version, and must not be a
         // worker that has joined with a token.
-        let is_new = |node: &NodeId| !facts.voters.contains(node) && !facts.learners.contains(node);
+        let is_new_to_log = |node: &NodeId| !facts.voters.contains(node) && !facts.learners.contains(node);
         let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
         // The session of an earlier process does not tell which build runs there now.
         let has_current_session = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
         let speaks_version = |node: &NodeId| {
             (state.does_speak(*node, version) && has_current_session(node)) || is_on(Bug::AdmitsOldBuilds)
         };
-        let may_hold_log = |node: &NodeId| is_new(node) && speaks_version(node) && !state.is_worker(*node);
+        let may_hold_log = |node: &NodeId| is_new_to_log(node) && speaks_version(node) && !state.is_worker(*node);
+
         let preferred = self.inherited(state.roster()).preferred;
         // Preferred nodes, observers and former voters are considered even if they are not on the shortlist. A *former*
         // voter is one that another node has replaced.
-        let named = preferred.iter().chain(&self.observing).chain(state.former_voters().values().flatten());
-        let nodes = self.shortlist.nodes(&self.links).chain(named.copied());
+        let always_considered = preferred.iter().chain(&self.observing).chain(state.former_voters().values().flatten());
+        let nodes = self.shortlist.nodes(&self.links).chain(always_considered.copied());
         facts.candidates =
             nodes.filter(|node| self.links.contains_key(node) && is_alive(node) && may_hold_log(node)).collect();
+
         facts.unfit = self.unfit(&facts);
         self.read_offers(state, &mut facts);
         facts

@@ -144,27 +144,31 @@ impl HostedActor {
 
     /// Starts an instance, gives it the next message or stops it, whichever is due.
     pub(super) fn advance(&mut self, cx: &mut HostContext<'_>) {
-        let own_depth = match &self.instance {
+        let instance_depth = match &self.instance {
             Some(InstanceRecord { phase: InstancePhase::Starting | InstancePhase::Handling(_), .. }) => return,
             instance => instance.as_ref().map(|instance| instance.depth),
         };
-        let may_start = !cx.shard.is_token_spent && self.retry_at().is_none_or(|at| at <= cx.now);
+        let may_start_instance = !cx.shard.is_token_spent && self.retry_at().is_none_or(|at| at <= cx.now);
         let is_idle = matches!(self.instance, Some(InstanceRecord { phase: InstancePhase::Idle, .. }));
+
         if let Some(revoked_at) = cx.shard.revoked_at {
             // The shard is moving. A batch stays only if it can still run here, and if the shard still takes it or the
             // sender could not send its remainder again. All other batches go back to their senders.
-            let can_run = (is_idle || may_start) && cx.now.since(revoked_at) < cx.settings.stop_timeout;
-            let stays = |batch: &QueuedBatch, shard: &HostedShard| {
-                shard.takes(batch.depth, own_depth) || !batch.is_returnable()
+            let can_run = (is_idle || may_start_instance) && cx.now.since(revoked_at) < cx.settings.stop_timeout;
+            let belongs_here = |batch: &QueuedBatch, shard: &HostedShard| {
+                shard.takes(batch.depth, instance_depth) || !batch.is_returnable()
             };
-            self.settle_if(cx, |batch, shard| !(can_run && stays(batch, shard)));
+            self.settle_if(cx, |batch, shard| !(can_run && belongs_here(batch, shard)));
         }
+
+        // An idle instance gets the next message, or stops if there is none and the shard is moving. Without an
+        // instance, a waiting batch starts one.
         if is_idle {
             if !self.pass_next(cx) && cx.shard.revoked_at.is_some() {
                 self.stop(cx);
             }
-        } else if let Some(first) = self.queue.front().filter(|_| self.instance.is_none() && may_start) {
-            let (token, depth) = (cx.shard.token, first.depth);
+        } else if let Some(first_batch) = self.queue.front().filter(|_| self.instance.is_none() && may_start_instance) {
+            let (token, depth) = (cx.shard.token, first_batch.depth);
             self.instance = Some(InstanceRecord {
                 phase: InstancePhase::Starting,
                 since: cx.now,

@@ -55,20 +55,20 @@ impl Tasks {
         let catalog = &mut self.archive.catalog;
         match item {
             ArchiveItem::Head(head) => {
-                let is_first = catalog.head == Head::default();
-                catalog.edit_head(|own| *own = head);
-                is_first && self.version >= Version::V10 && head.next_bundle.max(head.sealed) <= COUNTER_MAX
+                let had_no_head = catalog.head == Head::default();
+                catalog.edit_head(|stored| *stored = head);
+                had_no_head && self.version >= Version::V10 && head.next_bundle.max(head.sealed) <= COUNTER_MAX
             }
             ArchiveItem::Bundle(bundle) => {
                 // During a restore, `has_removed` means that the number was assigned, and is not in the table yet.
-                let is_sound = catalog.has_removed(bundle.number)
+                let is_valid = catalog.has_removed(bundle.number)
                     && bundle.prefix.len() <= MAX_KIND
                     && bundle.bytes <= BYTES_MAX
                     && bundle.tasks < u32::MAX;
-                if is_sound {
+                if is_valid {
                     catalog.put(*bundle);
                 }
-                is_sound
+                is_valid
             }
             ArchiveItem::Frame(number, frame) => {
                 let mut frames = catalog.frames.remove(&number).unwrap_or_default();
@@ -77,18 +77,19 @@ impl Tasks {
                 catalog.bundle(number).is_some_and(|bundle| !bundle.is_stored())
             }
             ArchiveItem::Run(run) => {
+                // The range must have only finished tasks of its bundle, which neither the index nor a record has yet.
                 let ids = run.first..=run.last;
                 let covers_run = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
-                let is_sound = run.is_within_block()
+                let is_valid = run.is_within_block()
                     && run.place.stage.is_final()
                     && run.last <= self.records.last_id()
                     && catalog.bundle(run.place.bundle).is_some_and(covers_run)
                     && catalog.index.runs(ids.clone()).next().is_none()
                     && self.records.range(ids).next().is_none();
-                if is_sound {
+                if is_valid {
                     catalog.edit_runs(run.place.bundle, |index| index.insert(run));
                 }
-                is_sound
+                is_valid
             }
             ArchiveItem::Key(task, key) => self.add_archived_key(task, key),
             ArchiveItem::Children(_) => false,

@@ -76,6 +76,7 @@ impl Tasks {
         declared: Option<&KindDefaults>,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
+        // Check that this attempt may start now, on this worker.
         let record = self.live_record(attempt.task)?;
         match *record.state() {
             TaskState::Pending { not_before }
@@ -88,11 +89,12 @@ impl Tasks {
         if must_wait || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(stale_attempt_refusal(&record));
         }
-        if let Some(asked) = record.options.resources() {
-            self.check_resources(&asked, session, offer)?;
+        if let Some(required_resources) = record.options.resources() {
+            self.check_resources(&required_resources, session, offer)?;
         }
+
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
-        let has_other_defaults = record.options.defaults() != defaults;
+        let changes_defaults = record.options.defaults() != defaults;
         // If the record had to be unpacked for reading, that copy is passed to `open`, which then need not unpack it
         // again.
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
@@ -101,7 +103,7 @@ impl Tasks {
             self.end_standby(attempt.task, step)?;
         }
         // The record stores this worker's defaults, and the GPUs of the last few attempts.
-        if has_other_defaults || !gpus.is_empty() {
+        if changes_defaults || !gpus.is_empty() {
             let mut options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
             options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
             if options.granted_gpus.len() > MAX_PAST {
@@ -110,6 +112,8 @@ impl Tasks {
             self.records
                 .set_options(attempt.task, Options { defaults: defaults.cloned().map(Box::new), ..options }.into());
         }
+
+        // Record the grant, and tell the master.
         let record = self.records.open(attempt.task, unpacked)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;

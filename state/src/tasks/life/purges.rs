@@ -43,12 +43,14 @@ impl Tasks {
     /// tasks with steps (which are half done), and the undo tasks of steps and their replays.
     pub(crate) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
         purge.filter.check()?;
-        let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
+        let upper_bound = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
         // No id lies between the two bounds.
         if purge.before.is_some_and(|before| before.0 <= purge.after.0.saturating_add(1)) {
             return Ok(Answer::Purged { count: 0, next: None });
         }
-        let visited = self.records.range((Bound::Excluded(purge.after), end)).take(PURGED_MAX);
+
+        // Select the tasks among a limited number of records.
+        let visited = self.records.range((Bound::Excluded(purge.after), upper_bound)).take(PURGED_MAX);
         let (mut selected, mut last_visited, mut visited_count) = (Vec::new(), None, 0);
         for (&id, stored) in visited {
             last_visited = Some(id);
@@ -67,9 +69,11 @@ impl Tasks {
                 }
             }
         }
+
+        // Cancel the selected tasks.
         let reason = kept_text(&purge.reason);
         let dependencies_before = self.plans.count_needs();
-        let mut purged = 0;
+        let mut purged_count = 0;
         // If the search has used its whole budget, more records may follow.
         let mut next = last_visited.filter(|_| visited_count == PURGED_MAX);
         let mut last_purged = None;
@@ -91,9 +95,9 @@ impl Tasks {
                 step,
             );
             last_purged = Some(id);
-            purged += 1;
+            purged_count += 1;
         }
-        Ok(Answer::Purged { count: purged, next })
+        Ok(Answer::Purged { count: purged_count, next })
     }
 
     /// Removes the records of the first done or cancelled tasks that meet the conditions, with their idempotency keys.

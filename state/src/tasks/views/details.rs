@@ -167,11 +167,13 @@ impl Tasks {
         if part == TaskPart::Notable && !is_notable() {
             return None;
         }
+
+        // Build the definition. Only the part `Input`, from which a client makes a replay, has the input.
         let record = self.records.read(task)?;
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
         // A done command has lost its input, but its options keep the beginning of its command line.
-        let kept_start = definition.options.input_start.take();
+        let kept_input_start = definition.options.input_start.take();
         if part == TaskPart::Input {
             // A purge sets the retention period to zero, which a replay must not inherit.
             definition.spec.keep = self.keep_before_purge(task);
@@ -200,6 +202,8 @@ impl Tasks {
                 definition.options.origin = Some(Box::new(self.origin_of(task)));
             }
         }
+
+        // Add the facts that all parts have.
         let mut details = TaskDetails::new(task, stage, definition);
         (details.failures, details.deaths) = (record.failures, record.deaths);
         details.replay = self.successor_of(&record);
@@ -211,13 +215,15 @@ impl Tasks {
         details.is_job_paused = self.jobs.pauses(task);
         details.awaited_jobs = self.jobs.awaited_names(task);
         details.line =
-            record.options.job().filter(|_| self.version >= Version::V10).and_then(|it| self.jobs.line_of(it));
+            record.options.job().filter(|_| self.version >= Version::V10).and_then(|job| self.jobs.line_of(job));
         details.is_acknowledged = self.acknowledged.may_evict(task, stage);
         details.is_delivered = notes.is_delivered && !self.pins.has(task);
         details.is_held = is_held;
         self.add_step_details(&mut details);
+
+        // Add the facts that only some parts have.
         if matches!(part, TaskPart::Row | TaskPart::View) && self.version >= Version::V9 {
-            details.input_start = kept_start.or_else(|| record.input_start());
+            details.input_start = kept_input_start.or_else(|| record.input_start());
             details.has_children = self.workflows.has_children(task);
             details.is_cleanup = matches!(stage, TaskStage::Pending | TaskStage::Assigned) && self.is_cleanup(task);
         }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{MAX_KEY, MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, check_size, fitting_page, page_len};
 use crate::numbered::{Numbered as _, numbered};
 use crate::tasks::{Record, StoredTask, Tasks};
-use crate::types::{ClusterTime, TaskId};
+use crate::types::{ClusterTime, JobId, TaskId};
 use crate::{Answer, Refused, TaskStage, TaskView};
 
 /// Conditions for tasks. An empty filter accepts all.
@@ -177,21 +177,23 @@ impl Tasks {
             TaskRange::After(after) => (Bound::Excluded(after), Bound::Unbounded),
             TaskRange::Before(before) => (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded)),
         };
+
         let TaskSearch { filter, prefix, job, schedule, parent, roots, held, .. } = search;
         let jobs_of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
         // The children of a step are stored as the members of a job, so `parent` and `roots` ask `self.jobs`. Only the
         // last three conditions decode a record.
         let is_wanted = |id: TaskId, stored: &StoredTask| {
-            job.as_deref().is_none_or(|name| self.jobs.job_of(id).is_some_and(|own| self.jobs.name(own) == name))
-                && jobs_of_parent
-                    .as_ref()
-                    .is_none_or(|jobs| self.jobs.job_of(id).is_some_and(|own| jobs.contains(&own)))
+            let is_member_of = |name: &str| self.jobs.job_of(id).is_some_and(|own| self.jobs.name(own) == name);
+            let is_child_in = |jobs: &BTreeSet<JobId>| self.jobs.job_of(id).is_some_and(|own| jobs.contains(&own));
+            job.as_deref().is_none_or(is_member_of)
+                && jobs_of_parent.as_ref().is_none_or(is_child_in)
                 && (!*roots || self.jobs.parent_of(id).is_none())
                 && (!*held || self.in_doubt.is_held(id))
                 && schedule.as_deref().is_none_or(|name| stored.record().schedule() == Some(name))
                 && (!search.follows_work() || search.is_of_work(&stored.record()))
                 && (prefix.is_empty() || stored.record().spec().kind.starts_with(prefix.as_str()))
         };
+
         filter.search_if(self.candidates(filter, bounds), is_wanted, range, limit)
     }
 

@@ -74,6 +74,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
             }
             let shows_resources = is_wide || members.iter().any(|member| !member.used.is_empty());
             headers.extend(shows_resources.then_some("RESOURCES"));
+
             let rows: Vec<Vec<String>> = members
                 .iter()
                 .map(|member| {
@@ -85,12 +86,14 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                         or_dash(member.role.as_ref())
                     };
                     let role = if member.never_votes { format!("{role} (never-vote)") } else { role };
+
                     let (paint, symbol) = match member.state {
                         Some(Presence::Alive) => (Paint::Good, "●"),
                         Some(Presence::Suspect) => (Paint::Odd, "○"),
                         _ => (Paint::Bad, "✕"),
                     };
                     let state = or_dash(member.state.as_ref());
+
                     let mut row = vec![
                         member.label.clone(),
                         member.node.clone(),
@@ -116,6 +119,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                 })
                 .collect();
             output.table(&headers, &rows);
+
             for member in members.iter().filter(|member| member.is_drained) {
                 output.note(format!(
                     "{} is drained: run `tenure worker undrain` to let it receive tasks again",

@@ -88,8 +88,10 @@ fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<MemberC
 /// Returns the changes of one member: first its presence, then everything else.
 fn member_changes(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<MemberChange> {
     let change = |event, what: &str| MemberChange { event, what: what.into(), member: now.clone() };
+
+    // Presence. A node gets a new incarnation when it restarts.
     let has_same_incarnation = before.is_some_and(|before| before.incarnation == now.incarnation);
-    let presence = || match now.state {
+    let presence_change = || match now.state {
         Some(Presence::Alive) if before.is_none() => change("up", "is alive"),
         Some(Presence::Alive) if has_same_incarnation => change("up", "answers again"),
         Some(Presence::Alive) => change("up", "has restarted"),
@@ -98,8 +100,10 @@ fn member_changes(before: Option<&Document<Member>>, now: &Document<Member>) -> 
         _ => change("down", "does not answer"),
     };
     let is_present_as_before = has_same_incarnation && before.is_some_and(|before| before.state == now.state);
-    let mut all: Vec<MemberChange> = (!is_present_as_before).then(presence).into_iter().collect();
-    let Some(before) = before else { return all };
+    let mut changes: Vec<MemberChange> = (!is_present_as_before).then(presence_change).into_iter().collect();
+    let Some(before) = before else { return changes };
+
+    // The role, the HTTP address and the name share one event.
     let mut descriptions = Vec::new();
     if let Some(role) = now.role.as_ref().filter(|_| before.role != now.role) {
         descriptions.push(format!("is now {role}"));
@@ -112,19 +116,20 @@ fn member_changes(before: Option<&Document<Member>>, now: &Document<Member>) -> 
         descriptions.push(format!("was renamed from {}", before.label));
     }
     if !descriptions.is_empty() {
-        all.push(change("changed", &descriptions.join(", ")));
+        changes.push(change("changed", &descriptions.join(", ")));
     }
+
     // `failing` names a task type whose tasks keep failing on the node, so that the master sends it fewer of them.
     match (&before.failing, &now.failing) {
-        (None, Some(Some(failing))) => all.push(change("failing", &failure(failing))),
+        (None, Some(Some(failing))) => changes.push(change("failing", &failure(failing))),
         // A null and a missing field are both parsed as `None`. So this shows that the task type has stopped failing
         // only if the node has a session, because a node without one never has the field.
         (Some(_), None) if now.session.is_some() => {
-            all.push(change("changed", "gets as many tasks as the other nodes again"))
+            changes.push(change("changed", "gets as many tasks as the other nodes again"))
         }
         _ => {}
     }
-    all
+    changes
 }
 
 fn print_change(change: &MemberChange, output: &Output) {

@@ -155,15 +155,16 @@ impl TopView {
     }
 
     /// Returns the lines for a terminal with this many rows. Without a terminal, nothing is left out.
-    pub(super) fn lines(&self, rows: Option<usize>, output: &Output) -> Vec<String> {
-        let mut lines = self.head(rows.is_some(), output);
+    pub(super) fn lines(&self, terminal_rows: Option<usize>, output: &Output) -> Vec<String> {
+        let mut lines = self.head(terminal_rows.is_some(), output);
         if let Some(explanation) = &self.explanation {
             lines.extend(explanation.iter().cloned());
             lines.extend([String::new(), output.paint(Paint::Dim, "q  quit   any other key  back")]);
             return lines;
         }
-        // `share(4)` is the maximum number of rows of a table that may take a quarter of the terminal.
-        let share = |part: usize| rows.map_or(usize::MAX, |rows| (rows / part).max(2));
+
+        // The summary tables. `share(4)` is the row limit of a table that may take a quarter of the terminal.
+        let share = |divisor: usize| terminal_rows.map_or(usize::MAX, |rows| (rows / divisor).max(2));
         lines.extend(table(&["NODE", "ROLE", "STATE", "RUNNING", "LOAD"], self.nodes(output), share(4), output));
         lines.extend(table(&["KIND", "STATE", "WAITING", "RUNNING", "NODES"], self.kinds(output), share(5), output));
         let limits = self.limits();
@@ -171,26 +172,30 @@ impl TopView {
             lines.extend(table(&["FULL LIMIT", "RUNNING", "STARTED", "WAITING"], limits, share(8), output));
         }
         // A third of a small terminal is for the tasks.
-        if let Some(max) = rows.map(|rows| rows * 2 / 3).filter(|max| lines.len() > *max) {
-            lines.truncate(max.saturating_sub(1));
+        if let Some(summary_max) = terminal_rows.map(|rows| rows * 2 / 3).filter(|max| lines.len() > *max) {
+            lines.truncate(summary_max.saturating_sub(1));
             lines.push(String::new());
         }
-        // One line for the head of the table, and one for the keys.
-        let task_rows = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
-        let position = self.position();
+
+        // The tasks get the remaining rows, except one for the head of their table and one for the keys.
+        let task_rows = terminal_rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
+        let selected = self.position();
         // Scroll just far enough to keep the selected task visible.
-        let skipped = position.map_or(0, |position| (position + 1).saturating_sub(task_rows));
+        let scrolled_past = selected.map_or(0, |position| (position + 1).saturating_sub(task_rows));
         let columns = ["  TASK", "KIND", "NODE", "DURATION", "PROGRESS", "COMMAND"];
-        let tasks = output.table_lines(&columns, &self.tasks(position, output));
-        lines.extend(tasks.iter().take(1).chain(tasks.iter().skip(1 + skipped).take(task_rows)).cloned());
-        if let Some(rows) = rows {
+        let task_lines = output.table_lines(&columns, &self.tasks(selected, output));
+        let visible_tasks = task_lines.iter().skip(1 + scrolled_past).take(task_rows);
+        lines.extend(task_lines.iter().take(1).chain(visible_tasks).cloned());
+
+        // The last row of a terminal lists the keys.
+        if let Some(rows) = terminal_rows {
             lines.resize(rows.saturating_sub(1).max(lines.len()), String::new());
-            let next = match self.order {
+            let next_order = match self.order {
                 SortOrder::Time => "kind",
                 SortOrder::Kind => "node",
                 SortOrder::Node => "time",
             };
-            let keys = format!("q  quit   s  sort by {next}   arrows  select   Enter  explain");
+            let keys = format!("q  quit   s  sort by {next_order}   arrows  select   Enter  explain");
             lines.truncate(rows.saturating_sub(1));
             lines.push(output.paint(Paint::Dim, &keys));
         }
@@ -204,10 +209,13 @@ impl TopView {
             (Some(master), false) => output.paint(Paint::Odd, &format!("{master} (no answer)")),
             (None, _) => output.paint(Paint::Bad, "none"),
         };
-        let since = self.epoch.filter(|(epoch, _)| *epoch == status.epoch);
-        let since = since.map(|(_, begin)| format!(" for {}", in_words(begin.elapsed()))).unwrap_or_default();
-        let from = output.paint(Paint::Dim, &format!("from {} at {}", status.label, self.snapshot.node));
-        let mut lines = vec![format!("{}  master {master}  epoch {}{since}  {from}", status.cluster, status.epoch)];
+        let current_epoch = self.epoch.filter(|(epoch, _)| *epoch == status.epoch);
+        let epoch_age =
+            current_epoch.map(|(_, begin)| format!(" for {}", in_words(begin.elapsed()))).unwrap_or_default();
+        let source = output.paint(Paint::Dim, &format!("from {} at {}", status.label, self.snapshot.node));
+        let mut lines =
+            vec![format!("{}  master {master}  epoch {}{epoch_age}  {source}", status.cluster, status.epoch)];
+
         if let Some(tasks) = &status.tasks {
             let rate = self.rate.map(|rate| format!("  {rate:.1} done per second")).unwrap_or_default();
             let cut_note = if tasks.assigned > u64::from(RUNNING_MAX) {
@@ -219,6 +227,8 @@ impl TopView {
             lines.push(format!("tasks  {waiting} waiting  {running} running{cut_note}  {failed} failed or lost{rate}"));
         }
         lines.extend(fleet::summary(&self.snapshot.members).map(|summary| format!("nodes  {summary}")));
+
+        // What needs attention.
         lines.extend(status.waits_for.as_ref().map(|wait| output.paint(Paint::Bad, &wait.why)));
         if let Some(why) = &self.unreachable_reason {
             let age = in_words(self.snapshot.at.elapsed());
@@ -228,8 +238,8 @@ impl TopView {
         {
             lines.push(output.paint(Paint::Odd, text));
         }
-        let max = if is_live { PROBLEMS_SHOWN } else { usize::MAX };
-        lines.extend(problems::summary(&self.snapshot.problems, max, output));
+        let problems_max = if is_live { PROBLEMS_SHOWN } else { usize::MAX };
+        lines.extend(problems::summary(&self.snapshot.problems, problems_max, output));
         lines.push(String::new());
         lines
     }

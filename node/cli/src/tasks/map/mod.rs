@@ -186,6 +186,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         return input.dry_run();
     }
     let input = input.complete(&settings, &frame.cluster()?).await?;
+
+    // With `--job`, the lines become a job of the cluster, and the rest of this function does not apply.
     if let Some(name) = &args.job {
         let job_settings = NewJobSettings {
             max_running: args.jobs.map(NonZeroU32::get),
@@ -196,13 +198,14 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         };
         let printer = (!args.detach).then(|| LinePrinter::new(&args.results, frame, None)).transpose()?;
         let (any_end, after) = (!args.after_any.is_empty(), [args.after, args.after_any].concat());
-        let wanted = NewJob { settings: job_settings, after, any_end, ..NewJob::default() };
-        return job::map(name, input, settings, wanted, printer, frame).await;
+        let new_job = NewJob { settings: job_settings, after, any_end, ..NewJob::default() };
+        return job::map(name, input, settings, new_job, printer, frame).await;
     }
+
     let mut counts = LineCounts::new(settings.retries);
     let base_cluster = frame.cluster()?;
     // If this process is itself the command of a task, its worker learns that it waits for other tasks.
-    let mut waiting = WaitGuard::begin();
+    let mut wait_guard = WaitGuard::begin();
     // Find out which optional fields of a command the cluster's workers accept. Only here is an unreachable cluster an
     // error. Later, the run waits for it.
     let input = match KnownFields::of(&base_cluster).await {
@@ -212,18 +215,19 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         Ok(known) if known.short_result && !frame.output.is_json() => input.with_short_results(),
         _ => input,
     };
+
     let output = frame.output.clone();
     // The run waits for a cluster without a quorum for at least as long as its tasks survive an outage.
-    let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
+    let outage_timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     // A `patient` client retries until its timeout, even if every node refuses the connection. `noting` tells the user
     // when no node has responded for some seconds.
-    let cluster = base_cluster.clone().timeout(timeout).patient().noting(move |note| output.note(note));
-    let printer = LinePrinter::new(&args.results, frame, Some(timeout))?;
+    let cluster = base_cluster.clone().timeout(outage_timeout).patient().noting(move |note| output.note(note));
+    let printer = LinePrinter::new(&args.results, frame, Some(outage_timeout))?;
     let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
     // `side_client` serves the background work. It reads the progress without the long timeout.
     let (side_client, progress) = (base_cluster.clone(), RefCell::new(None));
     let submitter = LineSubmitter {
-        presence: WaitingSession::new(base_cluster, "map", timeout).for_task(&settings),
+        presence: WaitingSession::new(base_cluster, "map", outage_timeout).for_task(&settings),
         uploader: Uploader::new(cluster.clone(), None, input.packed(), &frame.output),
         cluster: cluster.clone(),
         settings,
@@ -235,12 +239,13 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let mut input_items = input.read();
     // This channel carries each submitted line, with the id of its task, from the submitter to the collector.
     let (recorded_sender, recorded) = mpsc::unbounded_channel();
+
     // Submit the lines and print their results concurrently, until the work is done, a signal arrives or the timeout
     // expires. Then cancel any unfinished tasks, and send the last acknowledgements.
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut input_items, recorded_sender).fuse());
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
-        let acknowledgements = Acknowledgements::new(side_client.clone().timeout(timeout).patient(), folder);
+        let acknowledgements = Acknowledgements::new(side_client.clone().timeout(outage_timeout).patient(), folder);
         let waiter =
             ResultWaiter { submitter: &submitter, printer: &printer, ends: EndWatcher::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
@@ -253,6 +258,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             copied: CopiedPrefix::default(),
             failures_left: args.max_failures.map(NonZeroU64::get),
         };
+
         let submit_and_print = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
         // A Ctrl-C after the first signal ends the process even during the clean-up. `unread` resolves when the reader
@@ -268,9 +274,10 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             () = progress::follow(side_client, &submitter.open, &progress, &frame.output) => {
                 unreachable!("it never ends")
             }
-            () = progress::name_first(&submitter.open, &mut waiting) => unreachable!("it never ends"),
+            () = progress::name_first(&submitter.open, &mut wait_guard) => unreachable!("it never ends"),
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
+
         let clean_up = async {
             if !matches!(ended, MapEnd::Finished(Ok(()))) {
                 let is_stdout_open = !matches!(ended, MapEnd::Interrupted(Exit::UNREAD));

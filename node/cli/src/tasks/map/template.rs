@@ -111,11 +111,13 @@ impl Template {
             // For `out/{2/.}`, `before` is `out/` and `inner` is `2/.`, which selects the column `2` and the stem of
             // its path.
             let (before, inner) = (&word[consumed..open], String::from_utf8_lossy(&word[open + 1..close]));
-            let (column, part) = split(&inner, header);
+            let (column, path_part) = split(&inner, header);
             let is_shell_variable = before.ends_with(b"$") && !inner.is_empty();
             if is_shell_variable {
                 continue;
             }
+
+            // Find the level of syntax that makes these braces a placeholder.
             let is_header_name = header.iter().any(|name| name == column);
             let is_line_number = inner == "#" && !is_header_name && self.has_line_numbers;
             if let Some((_, advice)) =
@@ -123,34 +125,37 @@ impl Template {
             {
                 self.hint.get_or_insert_with(|| unchanged_hint(&inner, advice));
             }
-            let needed = if is_line_number { Some(Syntax::Line) } else { Syntax::required_for(&inner, column, header) };
-            let Some(needed) = needed else {
+            let needed_syntax =
+                if is_line_number { Some(Syntax::Line) } else { Syntax::required_for(&inner, column, header) };
+            let Some(needed_syntax) = needed_syntax else {
                 // No flag makes this a placeholder, so it stays text.
                 if syntax == Syntax::Names && may_mean_column(column, header) {
                     self.hint.get_or_insert_with(|| unchanged_hint(&inner, &known_columns(header)));
                 }
                 continue;
             };
-            if needed > syntax {
-                self.hint = self.hint.take().or_else(|| syntax.hint(needed, &inner));
-            } else if (syntax > Syntax::Line || is_line_number)
-                && before.ends_with(b"{")
-                && word[close..].starts_with(b"}}")
-            {
+
+            // The braces are disabled, escaped, or a placeholder.
+            let allows_escape = syntax > Syntax::Line || is_line_number;
+            let is_doubled = || before.ends_with(b"{") && word[close..].starts_with(b"}}");
+            if needed_syntax > syntax {
+                self.hint = self.hint.take().or_else(|| syntax.hint(needed_syntax, &inner));
+            } else if allows_escape && is_doubled() {
                 // Doubled braces escape a placeholder: `{{1}}` becomes the text `{1}`.
                 pieces.push(TemplatePiece::Text([before, &word[open + 1..close]].concat()));
                 consumed = close + 1;
             } else {
                 let placeholder = match index_from_end(column) {
                     _ if is_line_number => TemplatePiece::LineNumber,
-                    Some(index) if !is_header_name => TemplatePiece::CellFromEnd(index, part),
-                    _ if column.is_empty() => TemplatePiece::Row(part),
-                    _ => TemplatePiece::Cell(index(column, header)?, part),
+                    Some(index) if !is_header_name => TemplatePiece::CellFromEnd(index, path_part),
+                    _ if column.is_empty() => TemplatePiece::Row(path_part),
+                    _ => TemplatePiece::Cell(index(column, header)?, path_part),
                 };
                 pieces.extend([TemplatePiece::Text(before.to_vec()), placeholder]);
                 consumed = close + 1;
             }
         }
+
         pieces.push(TemplatePiece::Text(word[consumed..].to_vec()));
         pieces.retain(|piece| !matches!(piece, TemplatePiece::Text(text) if text.is_empty()));
         self.words.push(pieces);

@@ -93,8 +93,12 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         task = args.task(&cluster, output) => task?,
         error = &mut expiry => return Err(error),
     };
+
+    // Note the state of the targets before the command can change them.
     let targets = args.files.watch(&args.submission.command_options)?;
-    let remove_targets = || targets.remove_changed().iter().for_each(|removal| output.note(removal));
+    let remove_changed_targets = || targets.remove_changed().iter().for_each(|removal| output.note(removal));
+
+    // Submit the task.
     let key = args.submission.key;
     let session = WaitingSession::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
     let may_repeat = task.retries != Some(0);
@@ -110,14 +114,16 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             return Err(error);
         }
     };
+
+    // Print its output until it ends, or until this program stops waiting.
     let mut printing = TaskPrinter { id, is_fresh, is_live, may_repeat, frame: frame.clone() }.start();
-    let result = tokio::select! {
+    let early_exit = tokio::select! {
         biased;
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
             Ok(ended) => {
                 // If the command has failed on its own, the build tool decides what happens to the target, because it
                 // may ignore the failure.
-                if exit::was_interrupted(&ended.task) { remove_targets() } else { targets.refresh() }
+                if exit::was_interrupted(&ended.task) { remove_changed_targets() } else { targets.refresh() }
                 session.end().await;
                 let exit = exit::report(&ended, output);
                 // With `--send` or `--return`, the command runs in a private directory, and the node adds its own hint.
@@ -134,22 +140,23 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         exit = unread() => Ok(exit),
         error = expiry => Err(error),
     };
+
     // This program has stopped waiting before the command has ended: by a signal, a closed pipe, the timeout or a
     // failure to print.
     if key.is_some() {
         output.note(format!("{id} is not cancelled, because it has a --key; `tenure cancel {id}` cancels it"));
-        return result;
+        return early_exit;
     }
     let second_signal = async {
         interrupts.skip_repeats().await;
         interrupts.next().await
     };
     tokio::select! {
-        () = stop(id, printing, cluster, output) => session.end().await,
+        () = cancel_and_wait(id, printing, cluster, output) => session.end().await,
         _ = second_signal => {}
     }
-    remove_targets();
-    result
+    remove_changed_targets();
+    early_exit
 }
 
 /// Submits the task. Returns its id, and true unless the idempotency key has led to an earlier task.
@@ -173,7 +180,7 @@ async fn record(
 }
 
 /// Cancels the task, and waits until its command has stopped and its last output is printed.
-async fn stop(id: TaskId, printing: Printing, cluster: Cluster, output: &Output) {
+async fn cancel_and_wait(id: TaskId, printing: Printing, cluster: Cluster, output: &Output) {
     let reason = CancelTask { reason: "`tenure run` stopped waiting for it".to_owned() };
     let attempts = match cluster.call(CANCEL, &id, &reason).await {
         Ok(task) if task.attempts > 0 => task.attempts,

@@ -76,7 +76,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     note_short_keep(args.flags.task_options.keep, output);
     // Nodes of old releases do not know all fields of a command's payload.
     let has_old_nodes = !knows_places(cluster).await?;
-    let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
+    let new_schedules = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
     let existing = existing_schedules(cluster).await?;
     // Identical jobs get the suffixes `-2`, `-3` and so on, so that their names differ.
     jobs::number(&mut jobs, &existing);
@@ -86,16 +86,19 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
              and --prune finds nothing",
         );
     }
-    for (job, schedule) in jobs.iter().zip(&wanted) {
+
+    // Add or replace the schedule of each job.
+    for (job, schedule) in jobs.iter().zip(&new_schedules) {
         job.notes.iter().for_each(|note| output.note(format!("{}: {note}", job.place)));
-        let other_crontab = existing.get(&job.name).and_then(|known| known.crontab.as_ref());
-        // A schedule of this name exists, and was imported from another crontab with the same line.
-        if let Some(other_crontab) = other_crontab
-            .filter(|other_crontab| !other_crontab.is_empty() && Some(*other_crontab) != job.order.crontab.as_ref())
+        // A schedule of this name may have been imported from another crontab with the same line.
+        let imported_from = existing.get(&job.name).and_then(|known| known.crontab.as_ref());
+        if let Some(other_crontab) =
+            imported_from.filter(|crontab| !crontab.is_empty() && Some(*crontab) != job.order.crontab.as_ref())
         {
             let advice = "to run both, give each crontab its own --name";
             output.note(format!("{}: {other_crontab} has the same job, and it runs only once; {advice}", job.place));
         }
+
         // The schedule that an earlier import has created for this job, possibly under another name.
         let earlier = changes::earlier(job, schedule, &existing);
         let changes = earlier.map(|earlier| changes::between(earlier, schedule)).unwrap_or_default();
@@ -109,6 +112,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
             args.note_changes(job, earlier, &changes, output);
         }
     }
+
+    // Remove the outdated schedules. Without `--prune`, those of deleted lines are only mentioned.
     let under_former_names: BTreeSet<_> =
         jobs.iter().map(|job| &job.former_name).filter(|name| existing.contains_key(*name)).collect();
     let mut obsolete = args.obsolete(&jobs, &existing);

@@ -139,24 +139,27 @@ fn detail(step: &Step, text_max: usize) -> String {
     let value = step.output.as_deref().map(|text| text.trim_end_matches('\n')).filter(|text| !text.is_empty());
     let value = value.map(|text| cell(Some(truncated(text, text_max).as_str()), step.output_encoding.as_ref()));
     let has_timed_out = step.kind == StepKind::Signal && step.state == StepState::Elapsed;
-    let failure = if step.has_failed_undo { " has failed or was cancelled" } else { "" };
-    let undo = step.undone_by.as_ref().map(|task| format!("undo task {task}{failure}"));
+    let undo_failure = if step.has_failed_undo { " has failed or was cancelled" } else { "" };
+    let undo_task = step.undone_by.as_ref().map(|task| format!("undo task {task}{undo_failure}"));
     // A wait for the first of several signals or steps lists them in `of`, and names the `winner` once it has one.
     let sources = (!step.of.is_empty()).then(|| format!("first of {}", truncated(&listed(&step.of), text_max)));
-    let taker = step.taken_by.as_ref().map(|wait| format!("taken by `{wait}`"));
-    let last_error = step.last_error.as_deref().filter(|_| step.state == StepState::Pending);
-    let parts = [
-        step.winner.as_ref().map(|winner| format!("`{winner}` came first")).or(sources),
+    let winner = step.winner.as_ref().map(|winner| format!("`{winner}` came first"));
+    let taken_by = step.taken_by.as_ref().map(|wait| format!("taken by `{wait}`"));
+    let is_pending = step.state == StepState::Pending;
+    let last_error = step.last_error.as_deref().filter(|_| is_pending);
+
+    let optional_parts = [
+        winner.or(sources),
         value,
         step.tries.map(|tries| format!("try {}", tries.saturating_add(1))),
         step.error.as_deref().or(last_error).map(|error| truncated(error, text_max)),
         step.children.as_ref().map(|children| format!("{}; job {}", progress(children), children.job)),
-        step.until.as_ref().filter(|_| step.state == StepState::Pending).map(|date| format!("until {date}")),
+        step.until.as_ref().filter(|_| is_pending).map(|date| format!("until {date}")),
         has_timed_out.then(|| "timed out".to_owned()),
-        taker.or_else(|| (!step.is_reached).then(|| "not reached".to_owned())),
-        undo.or_else(|| step.has_undo.then(|| "with undo".to_owned())),
+        taken_by.or_else(|| (!step.is_reached).then(|| "not reached".to_owned())),
+        undo_task.or_else(|| step.has_undo.then(|| "with undo".to_owned())),
     ];
-    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    let parts: Vec<String> = optional_parts.into_iter().flatten().collect();
     or_dash((!parts.is_empty()).then(|| parts.join("; ")))
 }
 

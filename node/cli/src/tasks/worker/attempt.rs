@@ -56,17 +56,19 @@ pub(super) async fn run(
             return Ok(());
         }
     }
+
+    // Create the attempt's files.
     let mut last_checkpoint =
         decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
-    let prepared = (program.clone(), task.clone(), last_checkpoint.clone());
-    let created = on_disk(move || {
-        let (program, task, checkpoint) = prepared;
-        Ok((checkpoint_file(&checkpoint)?, program.reports(&task)?))
+    let file_inputs = (program.clone(), task.clone(), last_checkpoint.clone());
+    let create_files = on_disk(move || {
+        let (program, task, checkpoint) = file_inputs;
+        Ok((create_checkpoint_file(&checkpoint)?, program.reports(&task)?))
     });
     // A node that is too old to know parent tasks does not say which tasks are at-most-once either. With such a node,
     // no attempt may be handed back to run again.
     let may_repeat = link.knows_parents() && !task.at_most_once;
-    let (file, reports) = match created.await {
+    let (checkpoint_file, reports) = match create_files.await {
         Ok(files) => files,
         Err(why) if may_repeat => return release(link, task.fence, &why).await,
         Err(message) => {
@@ -75,73 +77,77 @@ pub(super) async fn run(
             return link.report(Err(failure), Duration::ZERO).await;
         }
     };
-    // `outage` is the longest outage that this attempt survives, and `limit` is its time limit. Zero means none.
-    let (outage, limit) = (survival(task), Duration::from_millis(task.timeout_ms));
+
+    // Run the program. Zero means that the attempt survives no outage, or has no time limit.
+    let (max_outage, time_limit) = (survival(task), Duration::from_millis(task.timeout_ms));
     // These record why the program was stopped: it has exceeded its time limit, or it keeps the worker from exiting.
     let (time_limit_exceeded, blocks_exit) = (CancellationToken::new(), CancellationToken::new());
     // This future completes when the program must be stopped. Its value is the time that the program gets to exit.
-    let stopped = async {
+    let must_stop = async {
         // In an outage, no node orders the stop at the time limit.
-        let overdue = tokio::time::sleep(limit + ORDER_TIMEOUT);
+        let overdue = tokio::time::sleep(time_limit + ORDER_TIMEOUT);
         tokio::select! {
             () = stop.cancelled() => {}
-            () = overdue, if !outage.is_zero() && !limit.is_zero() => time_limit_exceeded.cancel(),
+            () = overdue, if !max_outage.is_zero() && !time_limit.is_zero() => time_limit_exceeded.cancel(),
             () = stalled(link, running, &reports), if may_repeat => blocks_exit.cancel(),
         }
         link.grace_period()
     };
     let node = link.node();
-    let has_ended = CancellationToken::new();
-    let run = program.run(task, &node, file.path(), &reports, stopped).inspect(|_| has_ended.cancel());
-    let mut output = pin!(send_output(link, task, &reports).fuse());
-    // While the program runs, `watch` sends its output and checkpoint, and records its progress. `waits` tells the node
-    // for which task it waits.
-    let watch = async {
+    let program_exited = CancellationToken::new();
+    let run_program =
+        program.run(task, &node, checkpoint_file.path(), &reports, must_stop).inspect(|_| program_exited.cancel());
+    let mut log_upload = pin!(send_output(link, task, &reports).fuse());
+    // While the program runs, send its output and checkpoint, and record its progress.
+    let send_updates = async {
         loop {
             tokio::select! {
-                () = has_ended.cancelled() => break,
-                () = &mut output => {}
+                () = program_exited.cancelled() => break,
+                () = &mut log_upload => {}
                 () = tokio::time::sleep(CHECKPOINT_INTERVAL) => {
                     running.set_progress(task.fence, reports.progress());
                     running.set_waiting(task.fence, link.can_move() && reports.is_waiting());
-                    save_checkpoint(link, task.fence, file.path(), &mut last_checkpoint).await;
+                    save_checkpoint(link, task.fence, checkpoint_file.path(), &mut last_checkpoint).await;
                 }
             }
         }
     };
-    let waits = waits::follow(|| reports.awaited(), |awaited| report_wait(link, task.fence, awaited));
+    let report_waits = waits::follow(|| reports.awaited(), |awaited| report_wait(link, task.fence, awaited));
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
-    let (mut ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
+    let (mut outcome, ..) = tokio::join!(run_program, send_updates, program_exited.run_until_cancelled(report_waits));
     running.note_exit(task.fence);
     if time_limit_exceeded.is_cancelled() {
-        ended = Err(timed_out(task, limit, ended.err().unwrap_or_default()));
+        outcome = Err(timed_out(task, time_limit, outcome.err().unwrap_or_default()));
     }
     // A warning about the result is also printed in the worker's own output.
-    if let Ok(CompleteAttempt { warning: Some(warning), .. }) = &ended {
+    if let Ok(CompleteAttempt { warning: Some(warning), .. }) = &outcome {
         cut::pass_on(&task.id, warning, &link.output);
     }
+
     // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
-    if ended.is_err() {
-        let saved = save_checkpoint(link, task.fence, file.path(), &mut last_checkpoint);
+    if outcome.is_err() {
+        let saved = save_checkpoint(link, task.fence, checkpoint_file.path(), &mut last_checkpoint);
         // After a stop, the node may be lost.
-        let limit = if stop.is_cancelled() { LAST_CHECKPOINT_TIMEOUT } else { Duration::MAX };
-        let _ = tokio::time::timeout(limit, saved).await;
+        let save_timeout = if stop.is_cancelled() { LAST_CHECKPOINT_TIMEOUT } else { Duration::MAX };
+        let _ = tokio::time::timeout(save_timeout, saved).await;
     }
-    if !outage.is_zero() && !output.is_terminated() {
+    if !max_outage.is_zero() && !log_upload.is_terminated() {
         // Give the log time to be sent after an outage. The worker notices an outage within one lease, and the result
         // could not be reported before the outage ends anyway.
         let outage_ended = tokio::time::sleep(link.ttl).then(|()| link.settled());
         tokio::select! {
-            () = &mut output => {}
+            () = &mut log_upload => {}
             () = outage_ended => {}
             () = stop.cancelled() => {}
         }
     }
-    if !output.is_terminated() {
+    if !log_upload.is_terminated() {
         // The result is more important than the rest of the log.
-        let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output).await;
+        let _ = tokio::time::timeout(OUTPUT_TIMEOUT, log_upload).await;
     }
-    if ended.is_err() && stop.is_cancelled() {
+
+    // Tell the node how the attempt has ended.
+    if outcome.is_err() && stop.is_cancelled() {
         // The node knows that this attempt was stopped, or that this process is leaving.
         confirm_stop(link, task).await;
         return Ok(());
@@ -150,7 +156,7 @@ pub(super) async fn run(
         link.output.note(format!("{}: is handed back: {STALLED}", task.attempt));
         return release(link, task.fence, STALLED).await;
     }
-    report_end(link, ended, outage, stop).await
+    report_end(link, outcome, max_outage, stop).await
 }
 
 /// Returns the failure of an attempt that has exceeded its time limit, with the details of its program's own failure.
@@ -159,11 +165,11 @@ fn timed_out(task: &PolledTask, limit: Duration, own_failure: FailAttempt) -> Fa
     FailAttempt { attempt, fence: task.fence, message, retry: Some(true), ..own_failure }
 }
 
-/// Reports the result or the failure of an attempt. `outage` is the longest outage that the attempt survives.
+/// Reports the result or the failure of an attempt. `max_outage` is the longest outage that the attempt survives.
 async fn report_end(
     link: &WorkerLink,
-    ended: Result<CompleteAttempt, FailAttempt>,
-    outage: Duration,
+    outcome: Result<CompleteAttempt, FailAttempt>,
+    max_outage: Duration,
     stop: &CancellationToken,
 ) -> Result<(), Diagnostic> {
     // The report of an attempt that survives outages is retried for a long time. If the attempt is stopped meanwhile,
@@ -173,8 +179,8 @@ async fn report_end(
         tokio::time::sleep(link.ttl).await;
     };
     tokio::select! {
-        reported = link.report(ended, outage) => reported,
-        () = given_up, if !outage.is_zero() => Ok(()),
+        reported = link.report(outcome, max_outage) => reported,
+        () = given_up, if !max_outage.is_zero() => Ok(()),
     }
 }
 
@@ -253,7 +259,7 @@ async fn send_output(link: &WorkerLink, task: &PolledTask, reports: &ProgramRepo
 }
 
 /// Creates the file with the last checkpoint, which the program can replace.
-fn checkpoint_file(last_checkpoint: &[u8]) -> io::Result<NamedTempFile> {
+fn create_checkpoint_file(last_checkpoint: &[u8]) -> io::Result<NamedTempFile> {
     let mut file = NamedTempFile::with_prefix("tenure-checkpoint-")?;
     file.write_all(last_checkpoint)?;
     file.flush()?;

@@ -138,27 +138,35 @@ impl ExecWorker {
         let (link, running) = (self.link.clone(), self.running.clone());
         // This future renews the lease, so `lease.is_terminated()` means that the lease is lost.
         let mut lease = pin!(link.keep_lease(&running).fuse());
-        // The poll in flight. `polling.is_terminated()` means that there is none. A poll is never cancelled for another
-        // event, because a response with attempts may be in flight.
-        let mut polling = pin!(Fuse::terminated());
+        // The poll in flight. `pending_poll.is_terminated()` means that there is none. A poll is never cancelled for
+        // another event, because a response with attempts may be in flight.
+        let mut pending_poll = pin!(Fuse::terminated());
         // `is_exiting`: a signal has asked this process to exit. `is_unregistering`: this registration ends, and the
         // process registers anew unless it is also exiting.
         let (mut is_exiting, mut is_unregistering, mut has_noted_parents) = (false, false, false);
         // The pause before the next poll, and the time since which all polls have failed.
         let (mut pause, mut failing_since) = (Duration::ZERO, None);
         loop {
-            let takes_tasks = !is_exiting && !is_unregistering && !lease.is_terminated();
+            let is_registration_usable = !is_unregistering && !lease.is_terminated();
+            let takes_tasks = !is_exiting && is_registration_usable;
             if self.attempts.is_empty() && !takes_tasks {
                 break;
             }
-            let parents = running.waiting().len();
-            let needs_children = is_exiting && parents > 0 && !is_unregistering && !lease.is_terminated();
+
+            // Start a poll if a slot is free. An exiting worker polls only for the children of its parents.
+            let parent_count = running.waiting().len();
+            let needs_children = is_exiting && parent_count > 0 && is_registration_usable;
             if needs_children && !std::mem::replace(&mut has_noted_parents, true) {
                 link.output.note(if link.knows_parents() { TAKES_CHILDREN } else { TAKES_NO_CHILDREN });
             }
-            if (takes_tasks || needs_children) && self.attempts.len() < slots + parents && polling.is_terminated() {
-                polling.set(poll(&link, &running, (slots, self.responses), std::mem::take(&mut pause)).fuse());
+            if (takes_tasks || needs_children)
+                && self.attempts.len() < slots + parent_count
+                && pending_poll.is_terminated()
+            {
+                pending_poll.set(poll(&link, &running, (slots, self.responses), std::mem::take(&mut pause)).fuse());
             }
+
+            // Handle the next event.
             tokio::select! {
                 exit = interrupts.next() => {
                     if is_exiting {
@@ -183,11 +191,11 @@ impl ExecWorker {
                 Some(_) = self.attempts.join_next(), if !self.attempts.is_empty() => {}
                 // An attempt has begun to wait for other tasks, so its slot is free for another poll.
                 () = running.lent() => {}
-                polled = &mut polling, if !lease.is_terminated() => match polled {
-                    Ok(polled) => {
+                poll_result = &mut pending_poll, if !lease.is_terminated() => match poll_result {
+                    Ok(response) => {
                         failing_since = None;
-                        pause = if polled.is_leaving { PAUSE } else { Duration::ZERO };
-                        is_unregistering |= self.accept(polled).await;
+                        pause = if response.is_leaving { PAUSE } else { Duration::ZERO };
+                        is_unregistering |= self.accept(response).await;
                     }
                     Err(error) if error.code == Code::NotFound => is_unregistering = true,
                     Err(error) => {

@@ -1,12 +1,12 @@
 //! The supervision of a running command's processes: writing their input, reading their output, and stopping them.
 //!
-//! For example, the script `server & work | tee log` leaves `server` running when the shell exits. [`Background`]
+//! For example, the script `server & make | tee log` leaves `server` running when the shell exits. [`Background`]
 //! decides what happens to such processes. `tee` is a *filter*: it reads from a pipe, and may still have output to
 //! write, so it gets more time to finish. The invariants are in the documentation of the module `exec`.
 //!
 //! The command's own process is called the *child*, and the field `leader` controls it. `work` runs a command from its
-//! start to its end. It reads the output while `supervise` waits for one of two ends: the child exits, and `linger`
-//! deals with the remaining processes; or a stop is requested, and `terminate` and `kill` end all of them.
+//! start to its end. It reads the output while `supervise` waits for one of two ends: the child exits, and
+//! `handle_leftovers` deals with the remaining processes; or a stop is requested, and `terminate` and `kill` end all.
 //!
 //! `leader.ended()` waits for the child alone. The other methods of `leader` cover all processes of the command:
 //! `runs()` is true if one may still run, `member()` returns one that is known to run, and `kill()` kills them and
@@ -91,6 +91,7 @@ impl ProcessGroup {
         if meter.ignores_limit() {
             log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
         }
+
         // This token is cancelled if stdout cannot be stored. `LAST_WORDS` is the time that the worker gives a handler
         // to stop, and the command gets half of it as its grace period.
         let stdout_lost = written.stdout.is_lost.clone();
@@ -98,7 +99,8 @@ impl ProcessGroup {
             // The attempt cannot succeed if its stdout cannot be stored, and the command might keep printing forever.
             stdout_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
         };
-        // `open` tracks which streams have not reached their end.
+
+        // Prepare the readers of stdout and stderr. `open` tracks which streams have not reached their end.
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(OutputStream::Stdout), log_of(OutputStream::Stderr));
@@ -110,6 +112,8 @@ impl ProcessGroup {
             stdout.inspect(|_| open.send_modify(|open| open.stdout_open = false)),
             stderr.inspect(|_| open.send_modify(|open| open.stderr_open = false)),
         );
+
+        // Run the command to its end.
         let mut end = tokio::select! {
             Err(error) = read => return Err(error.into()),
             end = self.supervise(stdin, &input, &open, &log, stop) => end,
@@ -117,6 +121,8 @@ impl ProcessGroup {
             never = self.kill_after(meter.watch(self.leader.id(), self.leader.mark(), &log)) => match never {},
             never = self.kill_after(dropped.cancelled()) => match never {},
         };
+
+        // Explain an unusual end in the log.
         if let (Cause::Exited, Some(excess)) = (end.cause, meter.excess()) {
             end.cause = Cause::OutOfMemory(excess);
             log.write(format!("[tenure: {excess}]\n").as_bytes()).await;
@@ -126,11 +132,14 @@ impl ProcessGroup {
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
+
         // Targets are the files that the command is declared to create. A command that was stopped may have left them
         // incomplete, so they are removed.
         for removal in self.place.targets.settle(end.cause != Cause::Exited).await {
             log.write(format!("[tenure: {removal}]\n").as_bytes()).await;
         }
+
+        // Build the result.
         let status = self.leader.status()?;
         if let Some(loss) = self.place.lost_files_warning().await {
             log.write(loss.as_bytes()).await;
@@ -142,10 +151,12 @@ impl ProcessGroup {
             }
         }
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
-        if self.background == Background::Kept && end.cause == Cause::Exited {
+
+        let keeps_background = self.background == Background::Kept && end.cause == Cause::Exited;
+        if keeps_background {
             tokio::spawn(self.await_background(outputs));
         } else {
-            self.finish().await;
+            self.clean_up().await;
         }
         Ok(end)
     }
@@ -179,7 +190,7 @@ impl ProcessGroup {
         let end = async {
             tokio::select! {
                 biased;
-                () = self.ended(log) => self.linger(open, stop).await,
+                () = self.await_command(log) => self.handle_leftovers(open, stop).await,
                 (cause, grace) = &mut stop => {
                     self.terminate(grace).await;
                     self.kill(open).await;
@@ -197,7 +208,7 @@ impl ProcessGroup {
     }
 
     /// Waits until the child has ended. With [`Background::Awaited`], also waits for the other processes.
-    async fn ended(&self, log: &AttemptLog) {
+    async fn await_command(&self, log: &AttemptLog) {
         self.leader.ended().await;
         if self.background == Background::Awaited && self.leader.runs() {
             log.write_now(b"[tenure: the task keeps its resources until the programs in the background have ended]\n");
@@ -209,15 +220,15 @@ impl ProcessGroup {
 
     /// Gives the processes that remain after the child's exit time to finish their output. Then kills them, unless they
     /// are kept.
-    async fn linger(&self, open: &OpenStreams, stop: impl Future<Output = StopRequest>) -> GroupEnd {
-        let is_finished = tokio::select! {
+    async fn handle_leftovers(&self, open: &OpenStreams, stop: impl Future<Output = StopRequest>) -> GroupEnd {
+        let all_exited = tokio::select! {
             biased;
-            is_drained = self.drain(open) => is_drained,
+            is_in_time = self.give_leftovers_time(open) => is_in_time,
             () = stop.then(|(_, grace)| sleep(grace)) => false,
         };
         // Check before sending the signal, because a killed process may disappear immediately.
-        let has_killed = !is_finished && self.has_leftovers();
-        let cut = Cut { filter_killed: !is_finished && self.awaits_filter(), ..*open.borrow() };
+        let has_killed = !all_exited && self.has_leftovers();
+        let cut = Cut { filter_killed: !all_exited && self.awaits_filter(), ..*open.borrow() };
         if self.background != Background::Kept && self.leader.kill() {
             self.kill(open).await;
         }
@@ -226,9 +237,9 @@ impl ProcessGroup {
 
     /// Waits for all filters, wherever they write, and briefly for the other processes. Returns true if all have
     /// finished.
-    async fn drain(&self, open: &OpenStreams) -> bool {
+    async fn give_leftovers_time(&self, open: &OpenStreams) -> bool {
         let mut linger = Linger::default();
-        while timeout(Linger::STEP, self.finished(open)).await.is_err() {
+        while timeout(Linger::STEP, self.await_eof_and_leftovers(open)).await.is_err() {
             // `Linger` counts the time that has passed, and returns false when the wait should end.
             if !linger.step(self.awaits_filter()) {
                 return false;
@@ -239,8 +250,8 @@ impl ProcessGroup {
 
     /// Waits until the output is read, and no process is left. The second condition is needed because a filter cannot
     /// always be recognised: it may have closed its input, or read from a socket.
-    async fn finished(&self, open: &OpenStreams) {
-        closed(open).await;
+    async fn await_eof_and_leftovers(&self, open: &OpenStreams) {
+        await_eof(open).await;
         while self.has_leftovers() {
             sleep(POLL_INTERVAL).await;
         }
@@ -258,26 +269,26 @@ impl ProcessGroup {
 
     /// Sends SIGTERM to the processes, and waits until they have ended or the grace period has passed.
     async fn terminate(&self, grace: Duration) {
-        let ended = async {
+        let all_gone = async {
             self.leader.terminate();
             self.leader.ended().await;
             while self.leader.runs() {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let _ = timeout(grace, ended).await;
+        let _ = timeout(grace, all_gone).await;
     }
 
     /// Kills all processes, and waits briefly until they have ended and their output is read.
     async fn kill(&self, open: &OpenStreams) {
-        let ended = async {
+        let all_gone = async {
             while self.leader.kill() {
                 sleep(POLL_INTERVAL).await;
             }
-            closed(open).await;
+            await_eof(open).await;
         };
         // A daemon may keep a pipe open for ever, and a killed process may hang in the kernel.
-        let _ = timeout(KILL_TIMEOUT, ended).await;
+        let _ = timeout(KILL_TIMEOUT, all_gone).await;
     }
 
     /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory, and
@@ -285,11 +296,19 @@ impl ProcessGroup {
     /// a second task while it is still in use.
     async fn await_resource_holders(&self, log: &AttemptLog) {
         // Only a command that has requested resources has a mark.
-        let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
+        let holds_resources = self.leader.mark().is_some();
+        if !holds_resources {
+            return;
+        }
+        let Some(pid) = self.leader.member() else { return };
         let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
         tracing::warn!("{text}");
         log.write_now(format!("[tenure: {text}]\n").as_bytes());
-        while self.leader.kill() || self.leader.member().is_some() {
+        loop {
+            let may_have_survivors = self.leader.kill();
+            if !may_have_survivors && self.leader.member().is_none() {
+                return;
+            }
             sleep(RESOURCE_HOLDER_POLL_INTERVAL).await;
         }
     }
@@ -303,19 +322,19 @@ impl ProcessGroup {
                 tokio::join!(tokio::io::copy(&mut stdout, &mut sink), tokio::io::copy(&mut stderr, &mut other_sink));
             std::future::pending().await
         };
-        let ended = async {
+        let all_gone = async {
             while self.leader.runs() {
                 tokio::time::sleep(BACKGROUND_POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             () = discard_output => {}
-            () = ended => {}
+            () = all_gone => {}
         }
-        self.finish().await;
+        self.clean_up().await;
     }
 
-    async fn finish(self) {
+    async fn clean_up(self) {
         // Reap the child, so that it does not remain as a zombie.
         self.leader.collect();
         self.place.remove().await;
@@ -326,7 +345,7 @@ impl ProcessGroup {
 type OpenStreams = watch::Sender<Cut>;
 
 /// Waits until both streams are read to their end.
-async fn closed(open: &OpenStreams) {
+async fn await_eof(open: &OpenStreams) {
     let _ = open.subscribe().wait_for(Cut::is_empty).await;
 }
 

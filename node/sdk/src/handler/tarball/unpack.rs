@@ -99,9 +99,11 @@ impl<'a> Unpacker<'a> {
 
     /// Adds the files of an archive.
     pub(crate) fn add(&mut self, archive: impl Read, label: Label<'_>) -> io::Result<()> {
-        let (mut replaced, mut top_level_names) = (None::<PathBuf>, BTreeSet::new());
+        let (mut replaced_name, mut top_level_names) = (None::<PathBuf>, BTreeSet::new());
         let (mut has_times, mut link_groups) = (false, BTreeMap::<u64, Vec<PathBuf>>::new());
         let time_of = |note: Option<EntryNote>| note.map(|note| note.modified_ns).or(label.modified_ns);
+
+        // Write the entries, and collect the facts about the archive.
         entries::for_each(archive, |entry| {
             if let TarEntry::Directory { name, note, .. } | TarEntry::File { name, note, .. } = &entry {
                 has_times |= time_of(*note).is_some();
@@ -110,15 +112,16 @@ impl<'a> Unpacker<'a> {
                 }
                 // An archive that replaces `.` also replaces each separately sent name that it contains. That name is
                 // removed at its first entry.
+                let replaces_root = || replaced_name.as_ref().is_some_and(|replaced| replaced.as_os_str().is_empty());
                 if let Some(top) = name.iter().next()
                     && top_level_names.insert(top.to_owned())
-                    && replaced.as_ref().is_some_and(|name| name.as_os_str().is_empty())
+                    && replaces_root()
                 {
                     self.remove(Path::new(top))?;
                 }
             }
             match entry {
-                TarEntry::Replacement(name) => self.remove_earlier_version(replaced.insert(name)),
+                TarEntry::Replacement(name) => self.remove_earlier_version(replaced_name.insert(name)),
                 TarEntry::Directory { name, mode, note } => {
                     self.create_directory(&name, mode)?;
                     self.directories.extend(note.map(|note| (name, note.modified_ns)));
@@ -127,17 +130,20 @@ impl<'a> Unpacker<'a> {
                 TarEntry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
             }
         })?;
+
         // An archive of a named path, as opposed to `.`, counts as sent separately. If the label has no name, an
         // archive with a single top name is taken for such a path.
         let is_named_path = label.name.map_or(top_level_names.len() == 1, |name| name != Path::new("."));
-        if replaced.is_none() && is_named_path {
+        if replaced_name.is_none() && is_named_path {
             self.separately_sent.extend(top_level_names);
         }
         self.unpacked.link_groups.extend(link_groups.into_values());
+
         // If the archive has brought modification times, remember the client's path for the name at which it arrives.
-        if let Some(name) = replaced.or_else(|| inner_name(label.name?)).filter(|_| has_times) {
-            let path = label.source.cloned().unwrap_or_else(|| Word(name.clone().into()));
-            self.trees.entry(name).or_insert(path);
+        let arrival_name = replaced_name.or_else(|| inner_name(label.name?));
+        if let Some(name) = arrival_name.filter(|_| has_times) {
+            let client_path = label.source.cloned().unwrap_or_else(|| Word(name.clone().into()));
+            self.trees.entry(name).or_insert(client_path);
         }
         Ok(())
     }

@@ -106,30 +106,34 @@ impl ExplanationFacts {
     pub(super) fn asleep(&self) -> Option<Reason> {
         let (step, id) = (self.awaited_step()?, self.task.id);
         let (name, step_argument) = (step.name.escape_debug(), shell_argument(&step.name));
-        let end =
+        let when =
             step.until.map_or_else(|| "at a fixed time".to_owned(), |until| format!("in {}", self.time_until(until)));
+
+        // Describe the awaited step, and the command that ends the wait.
         let (code, mut text) = match step.kind {
             StepKind::Signal if !step.of.is_empty() => {
                 let (sources, send) = (listed(&step.of), format!("`tenure task signal {id} NAME VALUE --queue`"));
                 let text =
-                    format!("its wait `{name}` for the first of {sources} times out {end}; {send} sends a signal");
+                    format!("its wait `{name}` for the first of {sources} times out {when}; {send} sends a signal");
                 (ReasonCode::Later, text)
             }
             StepKind::Signal => {
                 let send = format!("send it with `tenure task signal {id} {step_argument} VALUE`");
-                (ReasonCode::Later, format!("it waits for the signal `{name}`, which times out {end}; {send}"))
+                (ReasonCode::Later, format!("it waits for the signal `{name}`, which times out {when}; {send}"))
             }
             StepKind::Run => {
                 let (tries, error) = (step.tries, step.last_error.as_deref().unwrap_or_default());
-                let next = format!("the next one begins {end}, or now with `tenure task skip {id} {step_argument}`");
+                let next = format!("the next one begins {when}, or now with `tenure task skip {id} {step_argument}`");
                 (ReasonCode::Later, format!("try {tries} of its step `{name}` has failed: {error}; {next}"))
             }
             StepKind::Children => (ReasonCode::After, format!("it waits for {}", self.children_of(step))),
             _ => {
                 let skip = format!("`tenure task skip {id} {step_argument}` ends it now");
-                (ReasonCode::Later, format!("its sleep `{name}` ends {end}; {skip}"))
+                (ReasonCode::Later, format!("its sleep `{name}` ends {when}; {skip}"))
             }
         };
+
+        // Add the other waits, the unused signals, and a deadline that comes before the end of the wait.
         let known = self.details.as_ref()?;
         if !known.also_awaited.is_empty() {
             text.push_str(&format!("; it also waits for {}", listed(&known.also_awaited)));

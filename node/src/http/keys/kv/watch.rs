@@ -58,15 +58,20 @@ impl WatchParameters {
                 "omit `wait` to get a stream, or list the keys and poll with `from` set to the revision of the list",
             ));
         }
+
+        // The client may name the cluster that has issued its revision. That revision is invalid in any other one.
         let status = status_once_joined(state, prefix, headers).await?;
         let cluster = status.cluster.to_string();
-        let expected = headers.get(CLUSTER_ID).map(|id| id.as_bytes()).or(cluster_id.as_deref().map(str::as_bytes));
-        let is_foreign = expected.is_some_and(|id| !id.is_empty() && id != cluster.as_bytes());
-        if is_foreign {
+        let expected_cluster =
+            headers.get(CLUSTER_ID).map(|id| id.as_bytes()).or(cluster_id.as_deref().map(str::as_bytes));
+        let expects_other_cluster = expected_cluster.is_some_and(|id| !id.is_empty() && id != cluster.as_bytes());
+        if expects_other_cluster {
             state.confirm_own_cluster(headers).await?;
         }
+
+        // With `wait`, the response is one long poll. Without it, the response is a stream.
         let response = match (wait, from) {
-            (Some(_), Some(from)) if is_foreign => {
+            (Some(_), Some(from)) if expects_other_cluster => {
                 return Err(foreign_revision_error(from, "belongs to another cluster"));
             }
             (Some(wait), _) => {
@@ -79,7 +84,7 @@ impl WatchParameters {
                 if let Some(revision) = from {
                     watching = watching.from(revision);
                 }
-                if is_foreign {
+                if expects_other_cluster {
                     watching = watching.of_another_cluster();
                 }
                 if has_snapshot {

@@ -50,34 +50,38 @@ pub(super) async fn tasks(
         }
     }
 
-    let due = due.iter().map(|demand| (demand.clone(), Resources::default())).chain(with_resources.demands);
-    let due = Vec::from_iter(due.filter(|(demand, _)| workers.contains_key(demand.kind.as_str())));
-    let explanations = ask_master(master, &due).await.unwrap_or_default();
+    // Only the task types that have workers are checked here.
+    let all_due = due.iter().map(|demand| (demand.clone(), Resources::default())).chain(with_resources.demands);
+    let due_with_workers = Vec::from_iter(all_due.filter(|(demand, _)| workers.contains_key(demand.kind.as_str())));
+    let explanations = ask_master(master, &due_with_workers).await.unwrap_or_default();
     explanations.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
     // The three lists overlap, so the first one that contains a set of requirements supplies its number of tasks.
     let mut unmet_needs = BTreeMap::<Requirements, UnmetNeed>::new();
-    for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
+    for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due_with_workers.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         // The offers are checked even if the master has explained the task. The master gives only the first reason of
         // each worker, so "no free slot" can hide that waiting parents hold the resources.
         if let Some(closest) =
             explanations.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
         {
-            let need = unmet_part(need, &closest, &unmet_needs);
-            unmet_needs.entry(need).or_insert(UnmetNeed { closest, tasks, due: Some(example) });
+            let reported_need = unmet_part(need, &closest, &unmet_needs);
+            unmet_needs.entry(reported_need).or_insert(UnmetNeed { closest, tasks, due: Some(example) });
         }
     }
+
+    // Tasks that are not due are counted only if no due task has the same unmet need.
     for LaterDemand { kind, labels, resources, tasks, .. } in later.demands {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         if let Some(closest) = closest_workers_in_offers(&need, workers).filter(needs_operator) {
-            let need = unmet_part(need, &closest, &unmet_needs);
-            let finding = unmet_needs.entry(need).or_insert(UnmetNeed { closest, tasks: 0, due: None });
+            let reported_need = unmet_part(need, &closest, &unmet_needs);
+            let finding = unmet_needs.entry(reported_need).or_insert(UnmetNeed { closest, tasks: 0, due: None });
             if finding.due.is_none() {
                 finding.tasks += tasks;
             }
         }
     }
+
     unmet_needs.iter().for_each(|(need, finding)| report.add(problem(need, finding)));
     Ok(())
 }

@@ -271,18 +271,21 @@ impl ScheduleRecord {
         }
         // The return is over once the schedule has reached the date from which it moved back.
         self.tally.returned_from.take_if(|date| *date <= due.next);
+
+        // Count the dates that were too late to be listed. Then skip, postpone or submit each listed one.
         self.skip(due.passed, SkipReason::Missed, to);
         for &date in &due.dates {
             let is_missed = calendar.is_missed(date);
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             // True for the most recent due date. With `Missed::Once`, it runs in place of all the missed ones.
-            let is_last = due.dates.last() == Some(&date) && due.next > now;
+            let is_latest_due = due.dates.last() == Some(&date) && due.next > now;
             // The unfinished task of an earlier date, if this date's task must not run beside it.
             let earlier_task = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
             let is_in_doubt = self.check_in_doubt(date, now, to.step.time);
+
             match self.schedule.missed {
-                Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
-                Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
+                Missed::Once if (is_missed || is_late) && !is_latest_due => self.skip(1, SkipReason::Missed, to),
+                Missed::Skip if (is_missed && !is_latest_due) || is_late => self.skip(1, SkipReason::Missed, to),
                 Missed::All if is_missed && earlier_task.is_some() && !is_on(Bug::SkipsMissedDates) => {
                     (self.next, self.tally.hold) = (date, earlier_task.map(TickBlocker::Behind));
                     return;
@@ -307,6 +310,7 @@ impl ScheduleRecord {
             }
             self.last_tick = Some(date);
         }
+
         // If runs may overlap, a long outage is made up for in batches: the next batch waits for the last task of this
         // one.
         if due.dates.len() == MAX_TICKS && self.schedule.missed == Missed::All && calendar.is_missed(due.next) {

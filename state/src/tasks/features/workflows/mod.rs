@@ -431,9 +431,11 @@ impl Tasks {
                 self.stage(task).is_some() && self.workflows.round_inputs.insert(&task, input).is_none()
             }
             WorkflowItem::Undo(task, undo) => {
-                let number = self.workflows.step(task, &undo.step).map(|step| step.record.number);
-                let number = number.filter(|_| self.stage(task).is_some() && super::undo::check(&undo.by).is_ok());
-                number.is_some_and(|number| self.workflows.undos.insert(&(task, number), undo).is_none())
+                let Some(number) = self.workflows.step(task, &undo.step).map(|step| step.record.number) else {
+                    return false;
+                };
+                let is_valid = self.stage(task).is_some() && super::undo::check(&undo.by).is_ok();
+                is_valid && self.workflows.undos.insert(&(task, number), undo).is_none()
             }
             WorkflowItem::Standing(task, standing) => self.restore_standing(task, standing),
             WorkflowItem::RetiredKey(key, retired) => self.workflows.lines.retired.put(key, retired),
@@ -441,8 +443,8 @@ impl Tasks {
                 line <= self.records.last_id() && self.put_round(line, place, round)
             }
             WorkflowItem::Suspensions(count) => {
-                let is_first = std::mem::replace(&mut self.workflows.suspensions, count) == 0;
-                is_first && count <= self.records.counts().attempts
+                let had_no_count = std::mem::replace(&mut self.workflows.suspensions, count) == 0;
+                had_no_count && count <= self.records.counts().attempts
             }
         }
     }

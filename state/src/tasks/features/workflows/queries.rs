@@ -72,14 +72,16 @@ impl Tasks {
     ) -> Result<StepPage, Refused> {
         query.check()?;
         self.stage(query.task).ok_or(Refused::NotFound)?;
+
         // An attempt *reaches* a step when its code asks for it. `last_reached` is the position of the last such step.
         // The other facts here describe what a replay would do, and apply only if the task has ended without a result.
         let is_repeated = self.repeated_by_replay(query.task);
         let (last_reached, has_failed) = (self.workflows.last_reached(query.task), self.has_failed(query.task));
         let discarded_failures = self.failures_discarded_by_replay(query.task);
         // The previews of a replay share this budget. It bounds the children and steps that one response visits.
-        let budget = Cell::new(PREVIEW_BUDGET);
+        let preview_budget = Cell::new(PREVIEW_BUDGET);
         let failed_undos = self.failed_undos_below(query.task);
+
         // Builds the response for one step: its view, plus the fields that depend on other steps or on descendants.
         let to_response = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
@@ -92,19 +94,22 @@ impl Tasks {
             record.failed_undos_in_children = failed_undos.get(record.name.as_str()).cloned().unwrap_or_default();
             // If a replay would continue the children of this step, preview which of their steps it repeats or keeps.
             if has_failed && let Some((job, _)) = self.children_to_continue(query.task, &stored.record) {
-                let mut left = budget.get();
-                self.preview_children(job, &stored.record.name, &mut left, &mut record);
-                budget.set(left);
+                let mut budget_left = preview_budget.get();
+                self.preview_children(job, &stored.record.name, &mut budget_left, &mut record);
+                preview_budget.set(budget_left);
             }
             complete(record)
         };
+
+        // The query asks either for one step by its name, or for a page of steps.
         if let Some(name) = &query.only {
             let found = self.workflows.step(query.task, name).filter(|stored| is_wanted(stored));
             return Ok(StepPage { steps: found.map(to_response).into_iter().collect(), has_more: false });
         }
-        let after = |name: &str| self.workflows.steps_after(query.task, name).filter(|stored| is_wanted(stored));
-        let steps: Vec<StepRecord> = fitting_page(after(&query.after).map(to_response), StepRecord::size).collect();
-        let has_more = steps.last().is_some_and(|last| after(&last.name).next().is_some());
+        let wanted_after = |name: &str| self.workflows.steps_after(query.task, name).filter(|stored| is_wanted(stored));
+        let steps: Vec<StepRecord> =
+            fitting_page(wanted_after(&query.after).map(to_response), StepRecord::size).collect();
+        let has_more = steps.last().is_some_and(|last| wanted_after(&last.name).next().is_some());
         Ok(StepPage { steps, has_more })
     }
 

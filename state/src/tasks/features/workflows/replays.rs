@@ -116,19 +116,23 @@ impl Tasks {
     pub(super) fn repeated_by_replay(&self, task: TaskId) -> impl Fn(&StepRecord) -> bool {
         let has_failed = self.has_failed(task);
         let steps = self.workflows.steps_after(task, "").take_while(|_| has_failed);
-        let first_undone = steps.filter(|stored| stored.record.has_undo).map(|stored| stored.record.position()).min();
+        let first_undone_position =
+            steps.filter(|stored| stored.record.has_undo).map(|stored| stored.record.position()).min();
+
         move |step| {
             // Before cluster version 10, a replay inherits no steps at all if one was undone.
-            let is_repeated = first_undone.is_some_and(|first| step.position() > first || self.version < Version::V10);
+            let follows_undone =
+                first_undone_position.is_some_and(|first| step.position() > first || self.version < Version::V10);
             let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
             // A step without a value may have done its work if a try has failed in a way that allows a retry, such as a
             // timeout, or if it was interrupted. An interrupted step gets a new key even if it precedes the undone one.
-            let has_run_out = is_repeated && step.tries > 0 && step.is_failure();
-            let is_in_doubt = !step.has_undo && (has_run_out || (first_undone.is_some() && step.is_interrupted()));
+            let has_used_up_tries = follows_undone && step.tries > 0 && step.is_failure();
+            let is_in_doubt =
+                !step.has_undo && (has_used_up_tries || (first_undone_position.is_some() && step.is_interrupted()));
             // A queued signal returns to the queue, so its wait gets it again.
             let has_work =
                 || step.queued_as.is_none() && (self.workflows.has_lasting_work(task, step) || is_half_done());
-            is_in_doubt || (is_repeated && has_work())
+            is_in_doubt || (follows_undone && has_work())
         }
     }
 
@@ -158,14 +162,16 @@ impl Tasks {
     /// that task is done. If steps of it are undone, all steps of the new task get new keys.
     fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
         // The operator's choices: the step from which the replay runs again, and later steps that it keeps anyway.
-        let (first_step, also_kept) = (options.from_step.take(), std::mem::take(&mut options.kept_steps));
-        let record = self.records[&from].record();
+        let (from_step, also_kept) = (options.from_step.take(), std::mem::take(&mut options.kept_steps));
+        let original = self.records[&from].record();
         let has_undone_steps = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
-        let stage = record.state().stage();
+        let stage = original.state().stage();
         if (has_undone_steps && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
-        let Options { key_round, restarts, .. } = record.options.unpack();
+
+        // Decide from what the keys of the new task's steps are derived.
+        let Options { key_round, restarts, .. } = original.options.unpack();
         // `key_round` is a part of the keys of the steps. It starts again at zero if the steps get new keys.
         let key_round = if has_undone_steps { 0 } else { key_round };
         // Each restart of a task begins a new *round*. The work of earlier rounds is final, so the replay stays in the
@@ -173,15 +179,18 @@ impl Tasks {
         let restarts = if has_undone_steps && self.version < Version::V11 { 0 } else { restarts };
         // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
         // so other systems do not mistake the repetition of undone work for a duplicate.
-        let resumes = (!has_undone_steps).then(|| Box::new(Resumed::of(&record)));
+        let resumes = (!has_undone_steps).then(|| Box::new(Resumed::of(&original)));
+
+        // Choose the steps to inherit.
         let is_first_repeated =
-            |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (has_undone_steps && step.has_undo);
-        let mut steps = self.kept_steps(&record, is_first_repeated, &also_kept);
-        self.mark_steps_after_failure(&record, &also_kept, &mut steps);
-        let (has_steps, attempts) = (!steps.is_empty() || restarts > 0, record.attempts);
+            |step: &StepRecord| Some(&step.name) == from_step.as_ref() || (has_undone_steps && step.has_undo);
+        let mut steps = self.kept_steps(&original, is_first_repeated, &also_kept);
+        self.mark_steps_after_failure(&original, &also_kept, &mut steps);
+        let (has_steps, original_attempts) = (!steps.is_empty() || restarts > 0, original.attempts);
+
         // The inherited steps are numbered from 1 again, so the positions that they refer to are converted, too.
         let positions = Vec::from_iter(steps.iter().map(|stored| stored.record.position()));
-        let renumbered = |last| (positions.partition_point(|position| *position <= last) as u32, None);
+        let renumber = |last| (positions.partition_point(|position| *position <= last) as u32, None);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
             // The children of a step form a job, which passes to the replay.
             let children_job = record.children.as_ref().map(|children| children.job);
@@ -190,16 +199,16 @@ impl Tasks {
             }
             // `unreceived_at` refers to the position of a step, so it is renumbered. `until`, the end of a wait, is
             // kept only if an attempt has reached the step.
-            let (unreceived_at, until) =
-                (record.unreceived_at.map(renumbered), until.filter(|_| record.began.is_some()));
+            let (unreceived_at, until) = (record.unreceived_at.map(renumber), until.filter(|_| record.began.is_some()));
             // The replay counts its attempts from 1 again. If no attempt of the original could see the signal, the
             // first attempt of the replay is its first reader.
-            let first_reader = u32::from(record.first_reader > attempts);
+            let first_reader = u32::from(record.first_reader > original_attempts);
             let record =
                 StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, first_reader, ..record };
             self.workflows
                 .put(to, StoredStep { record: StepRecord { unread_by: None, unreceived_at, ..record }, until });
         }
+
         self.pass_queue(from, to);
         Options { has_steps, resumes, key_round, restarts, ..options }
     }
@@ -263,15 +272,22 @@ impl Tasks {
         let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
         steps.order_by_key(|stored| stored.record.position());
         let followed = self.followed_steps(&steps);
+
+        // Drop the first repeated step and the later ones, with the exceptions in `stays`.
         if let Some(first) = steps.iter().position(|stored| is_first_repeated(&stored.record)) {
-            let is_chosen = |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(dead.id(), step);
+            let is_kept_by_operator =
+                |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(dead.id(), step);
             let later = steps.split_off(first);
-            let last_chosen = later.iter().map(|it| &it.record).rfind(|step| is_chosen(step)).map(StepRecord::position);
-            let is_patch_before_chosen = |step: &StepRecord| step.is_patch && Some(step.position()) < last_chosen;
+            let last_kept_position =
+                later.iter().map(|it| &it.record).rfind(|step| is_kept_by_operator(step)).map(StepRecord::position);
+            let is_patch_before_kept = |step: &StepRecord| step.is_patch && Some(step.position()) < last_kept_position;
             // A signal stays if no attempt has reached it.
-            let stays = |step: &StepRecord| !step.was_reached() || is_chosen(step) || is_patch_before_chosen(step);
+            let stays =
+                |step: &StepRecord| !step.was_reached() || is_kept_by_operator(step) || is_patch_before_kept(step);
             steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
+
+        // Each remaining step keeps its outcome, is reopened, or is dropped.
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
         // A *decision* is a step after whose outcome the task continued, and which the last attempt has not blamed for
         // its failure.
@@ -280,7 +296,7 @@ impl Tasks {
             let was_followed = followed.contains(&step.number) || step.attempt == 0;
             keeps_decisions && was_followed && step.blamed_by != Some(dead.attempts)
         };
-        let is_kept = |step: &StepRecord| match (&step.outcome, &step.children) {
+        let keeps_outcome = |step: &StepRecord| match (&step.outcome, &step.children) {
             (None, _) => false,
             (Some(StepOutcome::Value(_)), _) => true,
             // A step that has waited for children stays if all have succeeded, or if the task has acted on their
@@ -288,14 +304,15 @@ impl Tasks {
             // operator can name the step to continue its children all the same.
             (Some(StepOutcome::Joined { failed }), Some(StepChildren { job, .. })) => {
                 let is_named = also_kept.contains(&step.name) && self.children_to_continue(dead.id(), step).is_some();
-                let is_whole = || *failed == 0 || (is_decision(step) && !is_named && !self.jobs.is_cut_short(*job));
-                self.jobs.owner(*job) == Some(dead.id()) && is_whole()
+                let needs_no_rerun =
+                    || *failed == 0 || (is_decision(step) && !is_named && !self.jobs.is_cut_short(*job));
+                self.jobs.owner(*job) == Some(dead.id()) && needs_no_rerun()
             }
             _ => step.kind == StepKind::Sleep || is_decision(step),
         };
         steps.retain_mut(|StoredStep { record: step, .. }| {
-            let is_kept = is_kept(step);
-            let former_children = self.children_to_continue(dead.id(), step).filter(|_| !is_kept);
+            let is_outcome_kept = keeps_outcome(step);
+            let former_children = self.children_to_continue(dead.id(), step).filter(|_| !is_outcome_kept);
             let is_interrupted = self.version >= Version::V11 && step.is_interrupted() && !step.has_undo;
             let is_reopened = former_children.is_some() || is_interrupted;
             if is_reopened {
@@ -303,18 +320,24 @@ impl Tasks {
                 *step = StepRecord { after_failure_of, ..step.reopened_as(step.kind) };
             }
             step.former_children = former_children;
-            is_kept || is_reopened
+            is_outcome_kept || is_reopened
         });
-        let ended = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
-        let mut ended = BTreeSet::from_iter(ended.map(|step| step.name.clone()));
-        let undecided = self.waits_to_decide_again(dead.id(), &ended, is_decision);
-        ended.retain(|name| !undecided.contains(name));
-        let restarted = self.timers_to_restart(dead.id(), |step| !ended.contains(&step.name));
-        steps.retain(|stored| !undecided.contains(&stored.record.name) && !restarted.contains(&stored.record.name));
+
+        // A race whose winner is repeated is decided again, so drop its wait and the timers that have lost it.
+        let ended_steps = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
+        let mut ended_names = BTreeSet::from_iter(ended_steps.map(|step| step.name.clone()));
+        let waits_to_drop = self.waits_to_decide_again(dead.id(), &ended_names, is_decision);
+        ended_names.retain(|name| !waits_to_drop.contains(name));
+        let timers_to_drop = self.timers_to_restart(dead.id(), |step| !ended_names.contains(&step.name));
+        steps.retain(|stored| {
+            !waits_to_drop.contains(&stored.record.name) && !timers_to_drop.contains(&stored.record.name)
+        });
+
         // A signal may have won the race of a wait (`taken_by`). It is dropped with that wait, unless an attempt has
         // reached the signal itself.
-        let kept = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
-        let lacks_its_wait = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
+        let remaining_names = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
+        let lacks_its_wait =
+            |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !remaining_names.contains(wait));
         steps.retain(|stored| stored.record.began.is_some() || !lacks_its_wait(&stored.record));
         steps
     }

@@ -93,16 +93,20 @@ impl State {
         let (SignalWithStart { name, id, value, .. }, key) = (request, check_startable(&request.task)?);
         let signal = QueuedSignal::new(name, id, value, self.time)?;
         let starter = Starter::new(request.task.clone().lifted());
+
+        // Find the newest task of the key.
         let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
-        let is_of_kind = |task| self.tasks.is_of_kind(task, &request.task.spec.kind);
+        let has_requested_kind = |task| self.tasks.is_of_kind(task, &request.task.spec.kind);
         // A cancelled task of another task type is ignored. Otherwise, one request with a misspelt task type would
         // block the key for as long as its record is kept.
-        let newest = newest.filter(|&(task, stage)| stage != TaskStage::Cancelled || is_of_kind(task));
+        let newest = newest.filter(|&(task, stage)| stage != TaskStage::Cancelled || has_requested_kind(task));
+
+        // That task answers the request if it knows the signal already, or can still receive it.
         if let Some((task, stage)) = newest {
-            require(is_of_kind(task), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
-            let found = Answer::Submitted(vec![Submitted { task, fresh: false }]);
+            require(has_requested_kind(task), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
+            let existing_task_answer = Answer::Submitted(vec![Submitted { task, fresh: false }]);
             if self.tasks.workflows.inbox.is_duplicate(task, &signal) {
-                return Ok(found);
+                return Ok(existing_task_answer);
             }
             if !stage.is_final() {
                 let pauses = &Pauses::default();
@@ -111,12 +115,13 @@ impl State {
                 return self
                     .tasks
                     .send_with_starter(TargetStep { task, name, allowance }, request, starter, step)
-                    .map(|()| found);
+                    .map(|()| existing_task_answer);
             }
         }
+
         // The key has no unfinished task, so a new one is started, if the quota has room for it.
-        let others = self.usage_beside(&self.tasks);
-        let ceilings = others.ceilings();
+        let other_usage = self.usage_beside(&self.tasks);
+        let ceilings = other_usage.ceilings();
         let allowance =
             Allowance { ceilings, ..Allowance::new(self.quota, self.bytes(), self.share_of_tasks(), &self.pauses) };
         let previous = newest.map(|(task, _)| task);

@@ -74,16 +74,21 @@ impl State {
         // A plain signal, which is stored in the step with its name, may go to the replay of the task instead.
         let task =
             if let StepAction::Signal(value) = action { self.tasks.receiver_of_plain(task, name, value) } else { task };
+
+        // Determine the quota that the action may use.
         let begins_tree = matches!(action, StepAction::Children { .. }) && self.tasks.jobs.parent_of(task).is_none();
         let growth = if begins_tree { Growth::NewTree } else { Growth::Accepted };
         // No drain applies to children. A drain waits for the existing tasks to finish, and a parent cannot finish
         // without its children.
         let pauses = &Pauses::default();
         let target = TargetStep { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
+
+        // Read what the response needs from the state before the action.
         let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
         // The action may replace a queued signal that the handler could not read (see `remedies`). Such a signal has no
         // step of its own, so the response then has the wait that took it.
-        let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
+        let unread_wait_name = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
+
         // `metadata` has the keys and counters that the effects of a step may write.
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
@@ -94,8 +99,8 @@ impl State {
                 tasks.store_step(target, (*fence, *took), outcome.into(), (effects, &mut metadata), step)
             }
             StepAction::Patch { fence, value } => {
-                let ending = ReportedEnd { is_patch: true, ..StepOutcome::Value(value.clone()).into() };
-                tasks.store_step(target, (*fence, Duration::ZERO), ending, (&[], &mut metadata), step)
+                let reported_end = ReportedEnd { is_patch: true, ..StepOutcome::Value(value.clone()).into() };
+                tasks.store_step(target, (*fence, Duration::ZERO), reported_end, (&[], &mut metadata), step)
             }
             StepAction::Fail { fence, message, took } => {
                 let outcome = StepOutcome::Error(kept_text(message));
@@ -103,9 +108,9 @@ impl State {
             }
             StepAction::FailWithDetail { fence, message, detail, took } => {
                 check_size(detail.len(), MAX_ERROR_DETAIL)?;
-                let ending =
+                let reported_end =
                     ReportedEnd { error_detail: Some(detail.clone()), ..StepOutcome::Error(kept_text(message)).into() };
-                tasks.store_step(target, (*fence, *took), ending, (&[], &mut metadata), step)
+                tasks.store_step(target, (*fence, *took), reported_end, (&[], &mut metadata), step)
             }
             StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
             &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, (StepKind::Sleep, &[]), until, step),
@@ -128,7 +133,9 @@ impl State {
             StepAction::Win { fence, losers, is_open } => tasks.record_win(target, *fence, (losers, *is_open)),
             StepAction::Skip => tasks.skip(target, step),
         }?;
-        let stored = tasks.workflows.step(task, name).or_else(|| tasks.workflows.step(task, &unread?));
+
+        // Respond with the step as the action has left it.
+        let stored = tasks.workflows.step(task, name).or_else(|| tasks.workflows.step(task, &unread_wait_name?));
         let view = tasks.view_of_step(task, stored.ok_or(Refused::NotFound)?, true);
         Ok(Answer::Step(Box::new(StepRecord { is_draining, ..view })))
     }

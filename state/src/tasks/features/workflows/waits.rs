@@ -48,20 +48,23 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         self.check_may_wait(target.task)?;
+
         // A client that skips a wait before it has begun does not know its kind, so the skip was stored as a sleep.
-        let skipped = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
-        let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
+        let existing = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
+        let is_skipped = existing.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
         let mut stored = self.reach_step(target, if is_skipped { StepKind::Sleep } else { kind })?;
         // The wait has begun before, so this request is a repetition, for example by a later attempt. Only the sources
         // of a race may change.
         if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
             return self.change_sources(target, stored, of, step.time);
         }
+
         // A wait that was withdrawn earlier keeps its original timeout (see `withdrawals`).
         let earlier_timeout = stored.until.filter(|_| stored.record.began.is_none());
         let until = earlier_timeout.unwrap_or_else(|| Moment::of(until, step.time));
-        let end = self.plans.cluster_time(until);
-        require(end.is_none_or(|end| end <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
+        let end_time = self.plans.cluster_time(until);
+        require(end_time.is_none_or(|time| time <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
+
         // A race has no signal of its own, so it discards an early signal with its name.
         if (!of.is_empty() && !is_skipped) || is_on(Bug::MissesEarlySignals) {
             (stored.record.outcome, stored.record.ended, stored.record.taken_by) = (None, None, None);
@@ -69,15 +72,18 @@ impl Tasks {
         (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
         (stored.until, stored.record.of) = (Some(until), of.to_vec());
         self.workflows.admit_step(target, &stored.record)?;
+
         // A signal or a source that has arrived already may end the wait immediately. If the wait was withdrawn,
         // only those that arrived within its original timeout count.
         if kind == StepKind::Signal && stored.record.outcome.is_none() {
-            let deadline = end.filter(|_| earlier_timeout.is_some());
+            let deadline = end_time.filter(|_| earlier_timeout.is_some());
             self.workflows.look_for_winner(target.task, &mut stored.record, deadline, step.time)?;
         }
         if self.is_due(&stored, step.time) {
             stored.record.end(StepOutcome::Elapsed, step.time);
         }
+
+        // Store the wait. If it has ended already, it may win races of the task.
         self.workflows.put(target.task, stored);
         self.assign_end_order(target.task, target.name);
         // Only a new wait counts as progress, which gives the task all its retries again.

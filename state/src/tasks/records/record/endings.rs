@@ -92,25 +92,31 @@ impl Tasks {
         };
         let (serial, options) = (self.last_serial() + 1, &record.options);
         let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
+
         // An *attached* task belongs to the session of the client that has submitted it.
         let is_attached = || options.session_for(record.spec.once_key.as_deref()).is_some();
         // The history shows only the idempotency keys that a user has chosen. The key of an attached task is generated,
         // and so is a *drawn* key, which a client has picked at random.
-        let is_chosen = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
-        let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
-        let node = record.history.iter().rev().find_map(|line| match line.what {
+        let is_chosen_by_user = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
+        let key =
+            record.key_of_work().filter(is_chosen_by_user).filter(|_| self.version >= Version::V9).map(str::to_owned);
+        let last_node = record.history.iter().rev().find_map(|entry| match entry.what {
             HistoryEvent::Assigned(node) => Some(node),
             _ => None,
         });
+
         // A field with a version check is filled only from the cluster version that has introduced it. The times and
         // the worker are left empty here, and `take_endings` adds them.
         let task = PastTask {
             key,
-            node: node.filter(|_| self.version >= Version::V9),
+            node: last_node.filter(|_| self.version >= Version::V9),
             job: options.job().map(|job| (job.name.clone(), job.number)),
             line: options.job().filter(|_| self.version >= Version::V10).and_then(|job| self.jobs.line_of(job)),
             schedule: record.schedule().map(str::to_owned),
-            parent: options.parent().filter(|_| options.is_child() && self.version >= Version::V9).map(|it| it.task),
+            parent: options
+                .parent()
+                .filter(|_| options.is_child() && self.version >= Version::V9)
+                .map(|parent| parent.task),
             has_children: options.has_steps() && self.version >= Version::V9 && self.workflows.has_children(record.id),
             cause: options.cause().or_else(|| self.undo.undone_by(record.id)).filter(|_| self.version >= Version::V10),
             replay_of: options.replay_of().filter(|_| self.version >= Version::V10),

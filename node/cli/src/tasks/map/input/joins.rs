@@ -53,19 +53,23 @@ impl JoinedFileDetector {
                 JoinedFileSign::PossibleHeader
             }));
         }
+
         // Another file may have another separator, too. So `parts` are the cells, split at every usual separator.
         let parts = names(row.cells.iter().flat_map(|cell| cell.split(|byte| b",;\t".contains(byte))));
-        let header_words = self.words.iter().filter(|word| parts.contains(word) || is_in_row(word)).count();
-        // The row differs from the header, but is clearly a header too: it has all of the header's words, or it begins
-        // a file and has one of them, or it consists only of several of them.
-        if has_all_words || (is_new_file && header_words > 0) || (header_words > 1 && header_words == parts.len()) {
+        let words_found = self.words.iter().filter(|word| parts.contains(word) || is_in_row(word)).count();
+        // The row differs from the header, but each of three signs shows that it is a header too.
+        let begins_file_with_word = is_new_file && words_found > 0;
+        let has_only_words = words_found > 1 && words_found == parts.len();
+        if has_all_words || begins_file_with_word || has_only_words {
             return Err(invalid(row.line.number, "it is a header that differs from the first").hint(ONE_BY_ONE));
         }
+
+        // The remaining signs only cause a warning.
         if row.line.text.windows(UTF8_MARK.len()).any(|bytes| bytes == UTF8_MARK) {
             return Ok(Some(JoinedFileSign::WithinRow));
         }
         // At least half of the row's parts are words of the header.
-        if header_words > 0 && 2 * header_words >= parts.len() {
+        if words_found > 0 && 2 * words_found >= parts.len() {
             return Ok(Some(JoinedFileSign::PossibleHeader));
         }
         Ok((is_new_file && has_other_width).then_some(JoinedFileSign::OtherWidth))

@@ -152,31 +152,34 @@ impl Input {
     /// of each kind of suspicious row.
     fn for_each(self, mut take: impl FnMut(InputItem) -> bool) -> Result<(), Diagnostic> {
         let Self { args, source, exec, shared, output } = self;
+        // Without a dialect, the input is not a table, and each line is one cell.
         let Some(dialect) = args.dialect() else {
             let payloads = payloads(&args, exec, shared, &[], &output)?;
-            let take =
+            let take_line =
                 |line: InputLine| take(InputItem::new(InputRow { cells: vec![line.text.clone()], line }, &payloads));
-            return lines::for_each(source, args.null, |text| output.warning(text), take);
+            return lines::for_each(source, args.null, |text| output.warning(text), take_line);
         };
+
         let mut table = InputTable::open(source, dialect)?;
         if args.header && !table.read_header()? {
             return Ok(());
         }
-        let (payloads, mut has_warned_of_encoding) = (payloads(&args, exec, shared, &table.header, &output)?, false);
-        let (mut joins, mut reported_joins) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
-        let mut has_warned_of_padding = false;
+        let payloads = payloads(&args, exec, shared, &table.header, &output)?;
+        let (mut join_detector, mut reported_signs) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
+        let (mut has_warned_of_padding, mut has_warned_of_encoding) = (false, false);
         while let Some(row) = table.next_row()? {
             // A *join* is a row at which another file begins, in a table that was made with `cat *.csv`. Each sign of a
             // join is reported once.
-            let join = joins.find(&row, table.is_at_new_file())?;
+            let join = join_detector.find(&row, table.is_at_new_file())?;
             if let Some(join) = join
-                && reported_joins.insert(join)
+                && reported_signs.insert(join)
             {
                 output.warning(&join.warning(row.line.number));
             }
             if join == Some(JoinedFileSign::Header) {
                 continue;
             }
+
             if !has_warned_of_padding && table.has_padding(&row) {
                 let line = row.line.number;
                 output.warning(&format!("line {line} has spaces around a cell, which are kept; --trim removes them"));

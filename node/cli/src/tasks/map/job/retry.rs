@@ -62,12 +62,14 @@ pub(super) async fn run(args: Retry, frame: &CommandFrame) -> Result<(), Diagnos
     // Uploads the files of `--send`, which replace the versions that the job has sent.
     let send = sent_files::upload_replacements(&files, &named_tasks, &handle).await?;
     let request = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
+
+    // Retry the tasks without an output, or the whole job, or the named lines.
     let mut response = RetriedJob { job, ..RetriedJob::default() };
     // `left_out` is the number of at-most-once tasks that are not retried, because `--lost` was not given.
     let left_out = if args.missing {
         let directory = args.results.as_deref().map(ResultsDirectory::open).transpose()?;
-        let left_out = retry_missing(&handle, &request, directory.as_ref(), &mut response).await;
-        left_out
+        let outcome = retry_missing(&handle, &request, directory.as_ref(), &mut response).await;
+        outcome
             .map_err(|error| error.cause(format!("retried before this error: {}", counted(response.retried, "task"))))?
     } else if args.lines.is_empty() {
         response = handle.retry(request).await?;
@@ -76,6 +78,7 @@ pub(super) async fn run(args: Retry, frame: &CommandFrame) -> Result<(), Diagnos
         response = handle.retry(RetryJob { numbers: Some(numbers), ..request }).await?;
         0
     };
+
     match output.format() {
         Format::Json | Format::Jsonl => output.json(&response),
         Format::Name => output.line(&args.name),
@@ -83,16 +86,19 @@ pub(super) async fn run(args: Retry, frame: &CommandFrame) -> Result<(), Diagnos
             output.line(format!("{}: {} will run again", args.name, counted(response.retried, "task")))
         }
     }
-    if has_changes && response.retried == 0 && response.job.waiting > 0 {
+
+    // Tell the user what the retry has not changed, and what to do next.
+    let has_retried = response.retried > 0;
+    if has_changes && !has_retried && response.job.waiting > 0 {
         output
             .warning("only finished tasks get the new options; to change waiting tasks, use `tenure job cancel` first");
     } else if files.is_used() && response.job.waiting + response.job.running > response.retried {
         output.warning("only the retried lines get the new files; the unfinished lines keep the earlier ones");
     }
-    if response.retried > 0 && !files.is_used() && sends_files(&handle).await {
+    if has_retried && !files.is_used() && sends_files(&handle).await {
         output.note("the lines run with the files as they were sent; `tenure job retry --send PATH` replaces one");
     }
-    if response.retried > 0 && files.is_used() {
+    if has_retried && files.is_used() {
         output
             .note(format!("`tenure job attach {}` prints the outputs, and fetches returned files", quoted(&args.name)));
     }

@@ -80,13 +80,17 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let claimed = StepFiles::claim(&args.name)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
     let files = claimed.ok_or_else(|| script_step::used_twice(&args.name))?;
+
     // `record` sends the requests about the step's record in the cluster.
     let record = ScriptStep::new(&scope, &args.name, frame)?;
+    // If an earlier attempt has stored the step, repeat its stdout and exit code without running the command.
     if let Some(stored) = record.finished().await? {
         files.finish();
         // The private directory is the attempt's workspace, which is removed when the attempt ends.
-        let private = std::env::var_os(PRIVATE_DIRECTORY);
-        if stored.state == StepState::Done && private.is_some_and(|path| is_inside(Path::new("."), Path::new(&path))) {
+        let private_directory = std::env::var_os(PRIVATE_DIRECTORY);
+        if stored.state == StepState::Done
+            && private_directory.is_some_and(|path| is_inside(Path::new("."), Path::new(&path)))
+        {
             output.warning(&format!(
                 "the step `{}` is stored and does not run again, but any files that it wrote were removed with the \
                  private directory of its attempt; create such files outside `tenure step`, or on shared storage",
@@ -97,22 +101,28 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
         return args.exit_of(&stored, write_error, &record, output).await;
     }
+
     // The command and its undo command get this key in `TENURE_STEP_KEY`.
     let key = scope.key(&args.name);
-    // The command may be interrupted after its side effect, and the script may be in a branch that it takes only because
-    // of a stored failure. So the cluster must learn that this step was reached: from its undo command, or else from
-    // `blame`, which names the step that a replay must run again if the attempt fails.
+    // The command may be interrupted after its side effect, and the script may be in a branch that it takes only
+    // because of a stored failure. So the cluster must learn that this step was reached: from its undo command, or else
+    // from `blame`, which names the step that a replay must run again if the attempt fails.
     if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
     } else {
         record.blame().await?;
     }
+
+    // Run the command.
     let variables = [(STEP_KEY, OsString::from(key)), ("TENURE_EFFECTS", files.effects_path().into_os_string())];
-    let (mut interrupts, begin) = (Interrupts::listen(), Instant::now());
-    let end = child::run(&args.command, &variables, &mut interrupts, output).await;
-    let end = end.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot run the step: {error}")))?;
-    let took = begin.elapsed();
-    let (stored, write_error) = match end {
+    let (mut interrupts, started_at) = (Interrupts::listen(), Instant::now());
+    let run_result = child::run(&args.command, &variables, &mut interrupts, output).await;
+    let child_end =
+        run_result.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot run the step: {error}")))?;
+    let took = started_at.elapsed();
+
+    // Store its outcome.
+    let (stored_or_signal, write_error) = match child_end {
         ChildEnd::Succeeded(printed) => {
             let store = record.store(success(&printed, &files)?, took);
             (with_grace(store, interrupts.next()).await, printed.write_error)
@@ -129,7 +139,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         ChildEnd::Failed(exit, _) | ChildEnd::Stopped(exit) => return Ok(exit),
     };
     // The outer error is the exit code of a signal that arrived while the step was being stored.
-    let stored = match stored {
+    let stored = match stored_or_signal {
         Ok(stored) => stored?,
         Err(exit) => return Ok(exit),
     };
