@@ -400,7 +400,8 @@ fn a_browser_that_comes_back_misses_nothing_of_a_transaction() {
     let before = put(&["one/0"]);
     let whole = put(&["one/1", "one/2", "one/3"]);
     let path = format!("/v1/kv/one/?watch&from={before}");
-    let told = cluster.wait(stream(&node, &path, "", &format!("id: {whole}")));
+    // Without the line breaks, the header `x-cluster-id` could match.
+    let told = cluster.wait(stream(&node, &path, "", &format!("\nid: {whole}\n")));
     let events: Vec<&str> = told.split("event: ").skip(1).collect();
     assert!(events[..2].iter().all(|event| !event.contains("id: ")), "{told}");
     assert!(["one/1", "one/2", "one/3"].iter().all(|key| told.contains(key)), "{told}");
