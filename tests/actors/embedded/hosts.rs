@@ -1,12 +1,13 @@
 //! Hosts whose requests the test answers or delays.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture};
+use parking_lot::Mutex;
 use protocol::SessionId;
 use protocol::client::{CallWork, Consistency};
 use protocol::state::{Answer, Host, OpenSession, Operation, Query};
@@ -46,9 +47,7 @@ fn a_node_is_not_ready_while_a_quota_keeps_it_from_hosting() {
             let refusal = Arc::new(Mutex::new(Some(full.clone())));
             let (client, injected) = (cluster.client(0).timeout(LONG), refusal.clone());
             let hosts = host(&client, sdk::actors::durable(Counter), move |work| match work {
-                CallWork::Write(Operation::Shards(_)) => {
-                    injected.lock().unwrap().clone().map(|why| future::err(why).boxed())
-                }
+                CallWork::Write(Operation::Shards(_)) => injected.lock().clone().map(|why| future::err(why).boxed()),
                 _ => None,
             });
             let joining = hosts.joining().unwrap();
@@ -56,12 +55,12 @@ fn a_node_is_not_ready_while_a_quota_keeps_it_from_hosting() {
             assert!(joining.obstacle().unwrap().contains("the cluster is full"));
 
             // A refusal that ends only with the deployment must not hold the deployment up.
-            *refusal.lock().unwrap() = Some(Error::Invalid("another number of shards".into()));
+            *refusal.lock() = Some(Error::Invalid("another number of shards".into()));
             until(async || joining.obstacle().is_none()).await;
-            *refusal.lock().unwrap() = Some(full);
+            *refusal.lock() = Some(full);
             until(async || joining.obstacle().is_some()).await;
 
-            *refusal.lock().unwrap() = None;
+            *refusal.lock() = None;
             until(async || joining.obstacle().is_none()).await;
             assert_eq!(client.to::<Counter>("c").next(String::new()).await, Ok(1));
         },
