@@ -16,7 +16,7 @@
 //! that the time ran out, and `remedy` holds advice if only the user can help, for example with a certificate.
 //!
 //! A refusal of the token is the exception among the `Final` failures. A node that was started with an empty disk and
-//! without `--join` forms a cluster of its own, which knows no tokens. So the request goes on to the other nodes, and
+//! without `--join` forms a cluster of its own, which knows no tokens. So the request moves to the other nodes, and
 //! the refusal is final when a majority of the addresses has refused, or when a node refuses again in the next round.
 
 use std::collections::BTreeSet;

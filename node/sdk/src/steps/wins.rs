@@ -57,7 +57,7 @@ pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
 /// Stores the races that the `blamed` steps have won, if this error fails the task permanently. A replay repeats these
 /// steps, and must restart the timers that have lost to them.
 ///
-/// Other races are left out. An error drops all open steps, even those of a `try_join!`, so they only look like losers,
+/// Other races are left out. An error drops all open steps, even in a `try_join!`, so they only look like losers,
 /// and a later attempt that awaits them would pause.
 pub(super) async fn store_last_wins(cx: &TaskCx, error: &TaskError, blamed: &BTreeSet<String>) {
     let mut wins = {

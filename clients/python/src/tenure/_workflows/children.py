@@ -4,7 +4,7 @@ Suppose that a function maps ``pack`` over 1,000 items, and its attempt ends aft
 next attempt makes the same call. ``Children`` matches the stored children with the inputs (see ``inputs.py``), and
 submits only the other 400. If a stored child fits no input, the task pauses.
 
-In a replay, a step may continue the *former children*, which are those of the replayed task. They are matched in the
+In a replay, a step may continue the *former children*, which the replayed task has submitted. They are matched in the
 same way. The cluster refuses the step if that leaves out a former child with finished work, and the task then pauses.
 
 A *call* is a task function with its arguments, and its *place* is its position in the list of this attempt's calls.

@@ -133,7 +133,7 @@ class Races:
         """Store the races that the ``blamed`` steps have won, before the task fails permanently. This blocks.
 
         A replay repeats these steps, and must restart the timers that have lost to them. Other races are left out. An
-        error ends all open operations, even those of a ``gather``, so they only look like losers, and a replay that
+        error ends all open operations, even in a ``gather``, so they only look like losers, and a replay that
         awaits them would pause.
         """
         for winner in self.unstored.copy():

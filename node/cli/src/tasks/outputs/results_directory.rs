@@ -194,7 +194,7 @@ impl ResultsDirectory {
     }
 
     /// Creates a hidden file that will become `target`. As with a redirection in a shell, an existing file keeps its
-    /// permissions, and those of a new file follow the umask.
+    /// permissions, and a new file follows the umask.
     fn draft(&self, target: &Path) -> io::Result<NamedTempFile> {
         let old = fs::symlink_metadata(target).ok().filter(Metadata::is_file);
         let permissions = Permissions::from_mode(if old.is_some() { PRIVATE } else { USUAL });

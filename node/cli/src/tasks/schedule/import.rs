@@ -113,7 +113,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
         }
     }
 
-    // Remove the outdated schedules. Without `--prune`, those of deleted lines are only mentioned.
+    // Remove the outdated schedules. Without `--prune`, the schedules of deleted lines are only mentioned.
     let under_former_names: BTreeSet<_> =
         jobs.iter().map(|job| &job.former_name).filter(|name| existing.contains_key(*name)).collect();
     let mut obsolete = args.obsolete(&jobs, &existing);

@@ -23,7 +23,7 @@ struct Model {
     shutdowns: Vec<bool>,
     /// The time to live of all sessions.
     ttl: Duration,
-    /// The longest time that the runner has waited at once.
+    /// The longest single wait of the runner.
     longest_wait: Duration,
 }
 

@@ -153,7 +153,7 @@ impl Workspace {
 /// Completes `send`, the list of uploads in the command's payload, with the list in the options of its task.
 ///
 /// The two lists usually name the same uploads. But a retry of a job keeps the payload, so the files that it sends are
-/// only in the task's list. That list goes last, because the files of a later upload replace those of an earlier one.
+/// only in the task's list. That list goes last, because a later upload replaces the files of an earlier one.
 fn append_task_uploads(send: &mut Vec<String>, cx: &TaskCx) {
     let task_uploads = Vec::from_iter(cx.uploads.iter().map(|hash| hex(hash)));
     send.retain(|hash| !task_uploads.contains(hash));
