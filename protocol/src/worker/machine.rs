@@ -3,18 +3,12 @@
 //! Each step first handles expired deadlines, then the input, and then updates the offer and sends the messages that
 //! are due. The module `worker` describes the protocol with the master.
 //!
-//! The worker greets a master with a `Hello` that carries its *offer*: its task types, labels, slots and resources. The
-//! master *welcomes* it by confirming its session. A *fence* is the fencing token that identifies a grant. An attempt
-//! is *held* while it runs, and until the log has *judged* (recorded or rejected) its result. It is then *gone*. A
-//! *survivor* is an attempt that may continue for a while without a session.
+//! The worker sends its offer to the master in a `Hello`, and the master welcomes it with a session. The worker then
+//! *holds* each attempt that it starts, until the log has *judged* (recorded or rejected) the result, or until the
+//! attempt is cancelled or loses its session. After that, the attempt is *gone*.
 //!
-//! A session *lapses* when it ends by the clock of this worker while survivors are running; the cluster may still
-//! confirm it later. To *hand back* an attempt is to return its grant to the master. A handler that waits for other
-//! tasks *lends* its slot to another attempt. With *prefetching*, the master sends short tasks before a slot is free.
-//!
-//! A waiting handler is a *parent*, and the *depth* of a task is its nesting level below its parents. A worker *drains*
-//! when it shuts down: it finishes its attempts, and then leaves with a `Goodbye`. In identifiers, "outside" means an
-//! external worker, a program for which its node runs this state machine.
+//! A worker shuts down in one of two ways. After `Input::Drain`, it lets its attempts finish. After `Input::Stop`, it
+//! also asks their handlers to return early. In both cases, it leaves with a `Goodbye`.
 //!
 //! `step` is the entry point. It calls `on_time`, then the `on_*` method for the input, and finally
 //! `send_due_messages`. An attempt begins in `on_dispatch`, returns in `on_finished`, and is forgotten when the master
@@ -26,9 +20,10 @@
 //! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
 //!   their fences. So a grant with a lower fence that is not held was lost on the way or has ended here (F11 in
 //!   `docs/internals/rules.md`).
-//! * An attempt that is gone never runs again. If it is dispatched again, the worker hands it back.
-//! * A worker that is told to stop holds each attempt until its handler has returned, so that no other node starts it
-//!   before. `Goodbye` waits for the handlers, but only for a limited time.
+//! * An attempt that is gone never runs again. If it is dispatched again, the worker *hands it back*: it returns the
+//!   grant to the master.
+//! * After `Input::Stop`, the worker holds each attempt until its handler has returned, so that no other node starts it
+//!   earlier. `Goodbye` waits for the handlers, but only for a limited time.
 //! * A session is renewed only with the master that welcomed the worker in the current epoch and on the current link.
 //!   Any other master gets a `Hello`. So does one that may not know the present offer.
 
@@ -68,7 +63,8 @@ pub struct Worker {
     /// The master of this epoch.
     master: Option<NodeId>,
     session: Option<WorkerSession>,
-    /// The session that has ended by this worker's clock, until a master says whether it has ended in the log, too.
+    /// The session that has ended by this worker's clock, until a master says whether it has ended in the log, too. It
+    /// is kept only for *survivors*, the attempts that may continue for a while without a session.
     lapsed: Option<WorkerSession>,
     /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
@@ -109,7 +105,8 @@ pub struct Worker {
     most_lent: u32,
     /// The limits on the use of the lent slots, for each nesting depth of tasks.
     nesting: Option<Nesting>,
-    /// The capacity for tasks that keep memory or devices while they wait. `None` unless such a task waits here.
+    /// The capacity for resource holders (called keepers in stored names), which are tasks that keep memory or devices
+    /// while they wait for other tasks. `None` unless such a task waits here.
     keeper_room: Option<KeeperRoom>,
     /// Decides how many attempts the master may send beyond the slots.
     pub(super) prefetch: Prefetch,
@@ -131,9 +128,9 @@ struct WorkerSession {
 enum RunState {
     Working,
     /// Only tasks that are deeper than the waiting parents start. `Goodbye` is sent when nothing is held any more, or
-    /// at this time. The time is set when the handlers are told to stop, or when nothing is held.
+    /// at this deadline. The deadline is `Nanos::NEVER` until `Input::Stop` arrives or nothing is held.
     Draining(Nanos),
-    /// The worker has left the cluster.
+    /// The worker has left the cluster. This is unrelated to an attempt that is gone.
     Gone,
 }
 
@@ -311,6 +308,7 @@ impl Worker {
         }
     }
 
+    /// Tells these handlers to return. Unlike in `on_stop`, their attempts are gone immediately (`Attempts::stop`).
     fn abort(&mut self, fences: &[Fence], why: AbortCause, effects: &mut Effects) {
         for &fence in fences {
             if let Some(Running { attempt, .. }) = self.attempts.stop(fence) {
@@ -443,10 +441,11 @@ impl Worker {
 
         // Decide whether the new attempt can start here.
         let has_handler = self.has_handler(&grant.kind);
-        // The master may have granted it before it heard that the program for this kind is gone, or that the kind is
+        // The master may have granted it before it heard that the program for this kind has left, or that the kind is
         // withheld.
         let is_kind_withdrawn = (!has_handler && self.shares.is_some()) || self.withheld.contains(&grant.kind);
-        // A worker that is shutting down accepts only tasks that its waiting parents may need.
+        // A worker that is shutting down accepts only tasks that its waiting parents may need. Hooks have a special
+        // depth, which `as_parent` maps to the top level. It leaves all other depths unchanged.
         let is_depth_accepted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);
         let may_start = is_depth_accepted
             && self.has_room(grant.delivery, options.depth())
@@ -531,10 +530,12 @@ impl Worker {
                 if has_reported_timeout { bounded(outcome) } else { failure("it ran longer than it may", true) };
             return self.report(fence, attempt, outcome, effects);
         }
+        // After `Input::Stop`, the attempt was held until its handler returned. The shutdown is the likely cause of a
+        // failure, so the attempt is marked as gone without a report, and another node may start it.
         if self.is_stopping() && matches!(outcome, Outcome::Failed { .. } | Outcome::Faulted { .. }) {
-            self.attempts.stop(fence); // It is no longer held, so another node may start it.
+            self.attempts.stop(fence);
         }
-        // The master has sent `Stop`, and waits for the confirmation that the handler has returned.
+        // If the master has sent `ToWorker::Stop` for this attempt, it waits to hear that the handler has returned.
         if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.on_returned(fence) {
             self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
         }
@@ -578,8 +579,8 @@ impl Worker {
         }
     }
 
-    /// Tells all running handlers to stop. A result that one of them reports nevertheless is still judged, if it comes
-    /// in time.
+    /// Begins a shutdown with a deadline, and asks all handlers to return. Their attempts stay held meanwhile. A result
+    /// that one of them reports nevertheless is still judged, if it comes in time.
     fn on_stop(&mut self, now: Nanos, effects: &mut Effects) {
         self.on_drain(now, effects);
         self.leave_by(now + LAST_WORDS + self.config.profile.election_timeout);
@@ -594,7 +595,7 @@ impl Worker {
         effects.publish.extend(running.iter().map(abort));
     }
 
-    /// Returns true if the handlers that still run, if any, were told to stop.
+    /// Returns true if the shutdown has a deadline. It gets one from `Input::Stop`, or when nothing is held any more.
     fn is_stopping(&self) -> bool {
         matches!(self.run_state, RunState::Draining(until) if until != Nanos::NEVER)
     }
@@ -663,9 +664,10 @@ impl Worker {
             self.leave_by(now + self.config.profile.election_timeout);
         }
         let RunState::Draining(until) = self.run_state else { return };
-        // With a master, wait for its welcome even without a session: a `Hello` in flight may open one.
-        let needs_no_welcome = if self.reachable_master().is_some() { self.is_welcome } else { self.session.is_none() };
-        if now < until && !(self.attempts.is_empty() && needs_no_welcome) {
+        // With a master, wait for its welcome even without a session: a `Hello` in flight may open one. Without a
+        // master, wait only if there is a session to close.
+        let can_leave_early = if self.reachable_master().is_some() { self.is_welcome } else { self.session.is_none() };
+        if now < until && !(self.attempts.is_empty() && can_leave_early) {
             return;
         }
         self.run_state = RunState::Gone;

@@ -93,12 +93,14 @@ impl Lineages {
         // The link from the predecessor keeps a summary of the removed task.
         let removed_trace = match record.state().stage() {
             TaskStage::Done if next.is_none() => Trace::Done,
-            // A cancelled task counts as without effect only if it has no steps and no job. With steps, it may have
-            // undone work under the keys of the older task. In a job, its cancellation is the outcome of the member.
+            // Without a link, the predecessor can be replayed again. That is safe only if the cancelled task had no
+            // steps and no job. A replay with steps may have undone work of the predecessor, for example by refunding
+            // its charge. In a job, the cancellation is the outcome of the member, so it must stay.
             TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
             _ => Trace::Effect,
         };
-        // The two links around the removed task merge into one, which gets the greatest of the three traces.
+        // The link to the successor (`next`) is already removed, and `unlink` here removes the link from the
+        // predecessor. One link replaces both. It gets the greatest of their traces and `removed_trace`.
         let trace = self.unlink(predecessor).iter().chain(&next).map(|link| link.trace).fold(removed_trace, Trace::max);
         if (next.is_some() || trace != Trace::Nothing) && !is_on(Bug::ForgetsSuccessors) {
             self.link(predecessor, Successor { task: next.map_or(task, |next| next.task), trace });
@@ -163,8 +165,9 @@ impl Tasks {
             (**found == *key).then_some(task)
         };
         let holder = self.records.once_keys().get(key).filter(|task| self.records.contains_key(*task));
-        // A task that a signal has started may be younger than the task that holds the key, without being its successor
-        // (W24).
+        // Before cluster version 10, an alias counts only if no task holds the key. That version adds
+        // signal-with-start (W24), whose task may be younger than the holder without being its successor. So both
+        // lineages are followed, and the newest task wins.
         let alias = aliased().filter(|_| holder.is_none() || self.version >= Version::V10);
         holder.into_iter().chain(alias).filter_map(|task| self.lineages.on_from(*task).last()).max()
     }
@@ -176,6 +179,7 @@ impl Row for Successor {
     const TAG: Tag = Tag::Successor;
 
     fn weight(&self, _: &TaskId) -> u64 {
+        // A link is charged to the quota like a dependency of one task on another (a "need").
         NEED_BYTES
     }
 }
@@ -183,6 +187,8 @@ impl Row for Successor {
 /// Returns the entry of a task in `aliases`, unless the task itself holds the idempotency key of its original
 /// submission.
 fn alias_of(record: &Record) -> Option<(Arc<str>, TaskId)> {
+    // `key_of_work` is the key of the original submission, and `taken_key` is the key that this task holds. They differ
+    // for a replay or a retry, and for a task that has freed its key because it is only retained for replay.
     let key = record.key_of_work().filter(|key| record.taken_key() != Some(key))?;
     Some((key.into(), record.id()))
 }

@@ -91,7 +91,8 @@ class ClusterStore(TaskRequests):
         return pages
 
     def announce(self, name: str) -> None:
-        # An announcement has no request of its own. It uses `blame`, which also records the step.
+        # This records that the code of a step without an undo task is about to run. It has no request of its own, and
+        # uses `blame`, which also records the step.
         body = {"fence": self._attempt.fence, "name": name}
         try:
             self._send_until_answered("POST", f"{self._path}/blame", body, is_optional=True)
@@ -110,7 +111,8 @@ class ClusterStore(TaskRequests):
         return self._change_step(name, "run", "retry", {"tries": tries, "error": error, "pause_ms": pause_ms})
 
     def blame(self, name: str) -> None:
-        # An older cluster refuses this, and its replays run all failed steps again.
+        # This names the step that a replay runs again if the attempt fails now. An older cluster refuses the request,
+        # and its replays run all failed steps again.
         with suppress(TenureError):
             body = {"fence": self._attempt.fence, "name": name}
             self._connect().send("POST", f"{self._path}/blame", body, repeatable=True)
@@ -119,6 +121,7 @@ class ClusterStore(TaskRequests):
         return self._change_step(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+        # A race is open if one of the losers may still return to the function, because its branch was not cancelled.
         body = {"fence": self._attempt.fence, "name": name, "losers": losers, "is_open_race": is_open}
         try:
             self._send_until_answered("POST", f"{self._path}/win", body)
@@ -267,11 +270,14 @@ class ClusterStore(TaskRequests):
         noted: set[str] = set()
         while True:
             try:
+                # `repeatable` allows another node to get the request even if the first may have applied it. `once`
+                # tries each node only once, so that this loop can check between the rounds if the attempt must stop.
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
-                # Two kinds of requests do not wait for an upgrade. A cluster that only lacks version 9 can pause the
-                # task instead, and a task can continue without an optional request or the `NO_WAIT_FIELDS`.
+                # If the cluster is too old, the request waits for an upgrade, with two exceptions that raise below.
+                # If it uses a feature of version 9, `_change_step` pauses the task instead. If it is optional or has
+                # one of the `NO_WAIT_FIELDS`, the caller continues without the feature.
                 is_required = not is_optional and NO_WAIT_FIELDS.isdisjoint(body or ())
                 if needs_upgrade(error) and not _needs_version_9(body or {}) and is_required:
                     note = "the step waits for an upgrade"
@@ -336,7 +342,11 @@ def _error_for_failed_change(name: str, kind: str, error: TenureError) -> BaseEx
 
 
 def _pause_or_stop(name: str, trouble: str, error: TenureError) -> BaseException:
-    """Return a pause for an error that is not the task's fault. A failure could undo the task's steps."""
+    """Return a pause for an error that is not the task's fault. A failure could undo the task's steps.
+
+    ``name`` is the step that the pause names, or empty if it names none. An attempt that has lost its task or must stop
+    gets ``Stopped`` instead.
+    """
     return Stopped() if isinstance(error, (Lost, Stopped)) else Suspended(name, f"{trouble}: {error}")
 
 
@@ -344,6 +354,7 @@ def _pause_or_stop(name: str, trouble: str, error: TenureError) -> BaseException
 NO_SOURCE = "(cancelled)"
 
 #: The fields that a step can do without. They were added in releases 0.9.0 and 0.10.0, and older nodes refuse them.
+#: `is_patch` marks a step of `patched`, whose value only decides which version of the code the task runs.
 OPTIONAL_FIELDS = frozenset({"error_detail", "is_patch"})
 
 #: The fields of the requests that do not wait for an upgrade, because a task can continue without them.

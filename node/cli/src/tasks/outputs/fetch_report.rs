@@ -2,6 +2,10 @@
 //!
 //! A job may return thousands of files. So `destination.rs` only collects their names here, and each kind of event gets
 //! one message with a count and the first few names.
+//!
+//! A *line* is one input line of a `map`, and the command that runs for it. If several lines return the same file, the
+//! last line's version is kept. A *leftover* is a local file that a line returned in an earlier run, but not in its
+//! retry.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -30,12 +34,15 @@ pub(super) struct FetchReport {
     pub(super) followed_links: ListedNames,
     /// The symbolic links that have become files.
     pub(super) links: ListedNames,
-    /// The files that a line returned before its retry, and that only an earlier line returns now. That line's version
-    /// was skipped, because the retry was not known yet.
+    /// The leftovers of which another line has a version. Suppose that lines 1 and 2 both return `out`, so the fetch
+    /// keeps the version of line 2. Line 2 is then retried, and returns no `out`. The local file should now be the
+    /// version of line 1, but the fetch has skipped that version.
     pub(super) outdated_leftovers: ListedNames,
-    /// The files that a line returned before its retry, and that no line returns now.
+    /// The leftovers that no line returns any more. For example, only line 2 had returned `out`, and its retry does
+    /// not. The local file from the first run stays.
     pub(super) unowned_leftovers: ListedNames,
-    /// The sent files and directories that changed while the command ran, and were made newer than its results.
+    /// The sent files and directories that changed while the command ran. They were made newer than its results, so
+    /// that `make` treats the results as out of date.
     pub(super) touched: ListedNames,
     /// The sent paths that may have changed, and could not be made newer or are outside the directory.
     pub(super) untouched: ListedNames,

@@ -7,14 +7,8 @@
 //!
 //! This file has the tables and their indexes. A *row* is one element of a table, such as a stored step. `put` and
 //! `remove` keep the indexes of the steps up to date. `into_items` writes the rows to a snapshot, and
-//! `restore_workflow` reads them back. Four more terms appear here:
-//!
-//! * The *standing* of a task says that it sleeps, is paused or is closing, and what it waits for.
-//! * A *starter* is the definition of the next task to start if a task returns its result while signals are queued.
-//! * A *line* is a workflow together with its replays.
-//! * *Round* has two senses. A task that restarts begins a new round, with a new input (`round_inputs`). And the
-//!   idempotency key of a child contains a round, which counts the earlier children in its position whose steps were
-//!   undone. These counts are stored for each line (`lines.rounds`).
+//! `restore_workflow` reads them back. The *standing* of a task is its [`SuspensionState`], which says that it sleeps,
+//! is paused or is closing.
 //!
 //! | module | subject |
 //! |---|---|
@@ -100,9 +94,11 @@ pub(in crate::tasks) struct Workflows {
     standings: Table<SuspensionState>,
     /// The queued signals of all tasks.
     inbox: SignalQueues,
-    /// The data of the tasks that a signal has started (see `starters`).
+    /// For each task that a signal has started, the definition of the next task. That task starts if this one returns
+    /// its result while signals are queued (see `starters`).
     starters: Table<Starter>,
-    /// The current inputs of the job members that have restarted (see `restarts`).
+    /// The current inputs of the job members that have restarted. Each restart begins a *round* of the task, with a new
+    /// input (see `restarts`). These rounds are not the counters in `lines`.
     round_inputs: Table<RoundInput>,
     /// The tasks that are done, and have signals that they have not received.
     undelivered: OrdSet<TaskId>,
@@ -124,8 +120,14 @@ pub(in crate::tasks) struct Workflows {
     suspensions: u64,
     /// The removed tasks whose steps or queued signals have yet to be removed.
     discarded: OrdSet<TaskId>,
-    /// The counters from which children and repeated submissions get new idempotency keys after their work was undone
-    /// (see `child_keys` and `retired_keys`).
+    /// The data that gives work a new idempotency key after it was undone, so that a refunded charge can be made again.
+    /// It is stored for each *line*: a workflow without a parent, and the replays that share its keys. Despite the name
+    /// of the type, this is not a lineage of `lineages`, which links any finished task to its successor.
+    ///
+    /// * `rounds` counts how often the child at each *place* was undone. A place is a hash of the parent's key and of
+    ///   the child's step, number, task type and input. The count is part of the child's key (see `child_keys`).
+    /// * `retired` has the idempotency keys of workflows whose work was undone. A new task with such a key joins the
+    ///   old line, even after its records have expired (see `retired_keys`).
     lines: LineageRounds,
 }
 
@@ -463,6 +465,7 @@ impl Tasks {
                     let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
                     waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }
+                // A halted task is paused until a client resumes it. Other paused tasks try again automatically.
                 SuspensionState::Paused { .. } | SuspensionState::Halted { .. } => {
                     self.stage(task) == Some(TaskStage::Pending)
                 }

@@ -10,9 +10,9 @@
 //! counts as received once an attempt that could see it has ended, because that attempt may have acted on it without
 //! storing anything. The exception is an attempt that was suspended at the wait.
 //!
-//! To tell whether a signal is received, its wait stores two facts from the moment when no code had seen the signal:
-//! the last step that any attempt had reached (`unreceived_at`), and the first attempt that can see it
-//! (`first_reader`).
+//! When a wait takes a signal, it stores the last step reached so far (`unreceived_at`), and the number of the first
+//! attempt that can see the signal (`first_reader`). The signal is received as soon as the task is past either of them.
+//! Both are updated when an attempt is suspended at the wait.
 //!
 //! A wait is *open* until it has an outcome. A *race* is a wait for the first of several signals, and its `winner` is
 //! the name of the signal that it has taken. Steps are numbered in the order in which they end (`end_order`). A task's
@@ -22,7 +22,8 @@
 //! # Invariants
 //!
 //! * A signal returns to the position that it had in the queue, with its id and its time of arrival.
-//! * A received signal returns only if the attempt has cancelled its wait, so that the code has never seen it.
+//! * A signal that counts as received stays with its wait, because the code *may* have seen it. The exception is a wait
+//!   that the attempt has cancelled: the worker then knows that the code has not seen the signal.
 //! * A withdrawn wait keeps its timeout, but has no timer. It never takes a signal that arrived after that timeout.
 //! * The [end number](super::order) of a withdrawn wait is not used again.
 
@@ -49,27 +50,28 @@ impl Tasks {
         let (wait, workflows) = (&stored.record, &mut self.workflows);
         // A simple wait has the name of its signal. A race, which waits for the first of several, stores its `winner`.
         let signal_name = wait.winner.as_deref().unwrap_or(name);
-        // A worker of release 0.10.0 queues the signal of a cancelled wait again itself, under the id `requeued_as`.
-        // The signal must then not return a second time.
-        let is_unseen = if is_cancelled {
+        // The signal of a cancelled wait may return, unless a worker of release 0.10.0 has already queued it again
+        // under the id `requeued_as`. The signal of any other wait may return only if it does not count as received.
+        let may_return = if is_cancelled {
             !requeued_as.is_some_and(|id| workflows.inbox.knows_id(task, signal_name, id))
         } else {
             wait.is_unreceived_at(workflows.last_reached(task), attempt)
         };
-        if !is_unseen || !workflows.can_withdraw(task, wait) {
+        if !may_return || !workflows.can_withdraw(task, wait) {
             return Ok(());
         }
         // The record is reset to a wait that has not begun. It remembers its end number, so that the number is not
         // reused.
         let withdrawn_end = wait.withdrawn_end.max(wait.end_order);
         let mut record = StepRecord { attempt, withdrawn_end, ..wait.reopened_as(StepKind::Signal) };
+        // A taken signal is stored in one of three ways, which determines how it returns.
         match (&wait.outcome, wait.queued_as, &wait.winner) {
-            // The signal came from the task's queue of signals, and returns to it.
+            // 1. The signal came from the inbox, where it had the position `queued_as`. It returns to that position.
             (Some(StepOutcome::Value(value)), Some(number), _) => workflows.inbox.put_back(task, number, value),
-            // The signal is stored as a step of its own, which this race had taken.
+            // 2. The signal is stored as a step with the signal's name, and this race has taken it. It is free again.
             (Some(_), _, Some(signal)) => workflows.edit(task, signal, |signal| signal.record.taken_by = None),
-            // The wait is open, or its signal is stored in this step itself. The step keeps that signal, and the name
-            // of any race that has taken it before the wait began.
+            // 3. The signal is the outcome of this step itself, and stays there for a later wait. `taken_by` stays,
+            // too: it names any race that took the signal before this wait began. An open wait also takes this arm.
             _ => {
                 (record.outcome, record.ended) = (wait.outcome.clone(), wait.ended);
                 record.taken_by.clone_from(&wait.taken_by);
