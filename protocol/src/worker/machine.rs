@@ -105,7 +105,7 @@ pub struct Worker {
     most_lent: u32,
     /// The limits on the use of the lent slots, for each nesting depth of tasks.
     nesting: Option<Nesting>,
-    /// The capacity for resource holders (called keepers in stored names), which are tasks that keep memory or devices
+    /// The capacity for resource holders, which are tasks that keep memory or devices
     /// while they wait for other tasks. `None` unless such a task waits here.
     keeper_room: Option<KeeperRoom>,
     /// Decides how many attempts the master may send beyond the slots.
