@@ -42,7 +42,7 @@ impl World {
     pub fn replace(&mut self) {
         let Some(replacement) = self.options.replaced_at_founding else { return };
         let (at, spare) = (replacement.at, self.hosts.len() - 1);
-        if self.is_calm || self.hosts[at].run == 0 || !self.can_bear_loss(at) {
+        if self.is_calm || self.hosts[at].run == 0 || !self.can_bear_replacement(at) || !self.archive_can_lose(at) {
             return;
         }
         self.tell(at, || format!("is replaced at its address by n{}", spare + 1));

@@ -91,6 +91,20 @@ impl World {
     /// Returns true if this node may lose its disk, because fewer than a majority of the voters are lost then. With
     /// more, nothing is guaranteed.
     pub fn can_bear_loss(&self, at: usize) -> bool {
+        self.can_bear_losses(at, 0)
+    }
+
+    /// Returns true if another node may take the address of this one. The replaced node keeps running, so it may still
+    /// become a voter before the operator stops it. It therefore counts as lost even if it does not hold the log yet.
+    pub fn can_bear_replacement(&self, at: usize) -> bool {
+        let node = &self.hosts[at].id;
+        let mut conf = self.check.oracle.conf.iter();
+        let may_join_later = conf.any(|conf| !conf.voters.contains(node) && !conf.learners.contains(node));
+        self.can_bear_losses(at, usize::from(may_join_later))
+    }
+
+    /// Returns true if a majority of the voters remains without this node and without `further` other voters.
+    fn can_bear_losses(&self, at: usize, further: usize) -> bool {
         if !self.hosts[at].is_at_home {
             return false;
         }
@@ -110,7 +124,7 @@ impl World {
         let rivals = replaced().filter(|host| !conf.voters.contains(&host.id) && !conf.learners.contains(&host.id));
         self.leader().is_some_and(is_settled)
             && conf.outgoing.is_empty()
-            && lost + rivals.count() <= (conf.voters.len() - 1) / 2
+            && lost + rivals.count() + further <= (conf.voters.len() - 1) / 2
     }
 
     /// Returns true if a node never comes back, because it has lost its disk or its address.

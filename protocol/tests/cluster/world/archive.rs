@@ -149,8 +149,10 @@ impl World {
     }
 
     /// Returns true if another voter has each file that this host has. No design survives the loss of the last copy.
+    /// The copies of a node that was replaced at its address do not count, because the operator will stop that node.
     pub fn archive_can_lose(&self, at: usize) -> bool {
-        let others = || self.hosts.iter().filter(|host| host.id != self.hosts[at].id && self.is_voter(host));
+        let remains = |host: &&Host| host.id != self.hosts[at].id && self.is_voter(host) && !host.is_replaced();
+        let others = || self.hosts.iter().filter(remains);
         let has_copy = |file: &FileName| others().any(|host| host.disk.has(*file));
         self.hosts[at].disk.archive.0.borrow().files.keys().all(has_copy)
     }
