@@ -98,7 +98,7 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
         let end = async { end_of(id?, &mut wait_state, frame).await };
         match end.await {
             Ok(task) => {
-                let task = if files == ReturnedFiles::Fetch { with_origin(task, frame).await } else { task };
+                let task = if files == ReturnedFiles::Fetch { with_origin(task, frame).await? } else { task };
                 if !print_end(&task, tasks.len() > 1, files, &outputs, &frame.output).await? {
                     exit = Exit::FAILED;
                 }
@@ -115,14 +115,18 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
 
 /// Reads a task with returned files again if it came from a long poll, whose response omits the task's options and its
 /// schedule or job. Without the schedule or job, a fetch mistakes the files that earlier runs have returned for new
-/// source files, and touches them. An error is ignored, so that the files are still fetched.
-async fn with_origin(ended: Document<Task>, frame: &CommandFrame) -> Document<Task> {
+/// source files, and touches them.
+async fn with_origin(ended: Document<Task>, frame: &CommandFrame) -> Result<Document<Task>, Diagnostic> {
     if ended.options.is_some() || !CommandOutput::of(&ended).has_returned_files() {
-        return ended;
+        return Ok(ended);
     }
-    let Ok(id) = parse::task(&ended.id) else { return ended };
+    let Ok(id) = parse::task(&ended.id) else { return Ok(ended) };
     let mut wait_state = WaitState { begin: Instant::now(), has_responded: false };
-    end_of(id, &mut wait_state, frame).await.unwrap_or(ended)
+    match end_of(id, &mut wait_state, frame).await {
+        // The task's retention has ended in between, so this response is all that is left of it.
+        Err(error) if error.code == Code::NotFound => Ok(ended),
+        reread => reread,
+    }
 }
 
 /// The state of a wait for the ends of tasks.
