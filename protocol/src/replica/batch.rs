@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::too_new::TooNew;
 use crate::client::Origin;
 use crate::state::bounds::{COMMAND_BYTES, max_command};
 use crate::state::{Command, DueDates, MasterCommand};
@@ -26,6 +27,14 @@ pub(super) struct WaitingRequest {
     pub(super) origin: Origin,
     /// The receiver of the response: the client itself, or the node that forwarded the request.
     pub(super) from: NodeId,
+    /// The reason for the refusal, if a placeholder stands in the log for this request's write.
+    pub(super) too_new: Option<TooNew>,
+}
+
+impl WaitingRequest {
+    pub(super) fn new(origin: Origin, from: NodeId) -> Self {
+        Self { origin, from, too_new: None }
+    }
 }
 
 /// A waiting request and the position of its command in the entry.
@@ -81,16 +90,11 @@ pub(super) struct Proposed {
 
 /// Reason why a command was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Full {
+pub(super) enum NotAdded {
     /// Too many commands are waiting already.
-    Batch,
-    /// The command alone is too large.
-    Command {
-        /// Its approximate size in bytes.
-        len: u64,
-        /// The limit in bytes.
-        limit: u64,
-    },
+    Full,
+    /// The cluster's version does not support the command, or its size.
+    TooNew(TooNew),
 }
 
 impl CommandBatch {
@@ -100,14 +104,14 @@ impl CommandBatch {
         command: Command,
         waiter: Option<WaitingRequest>,
         version: Version,
-    ) -> Result<(), Full> {
+    ) -> Result<(), NotAdded> {
         let size = size_of(&command);
         let limit = match &command {
             Command::Client { operation, .. } => max_command(operation, version),
             _ => version.max_command(),
         };
         if size > limit {
-            return Err(Full::Command { len: size as u64, limit: limit as u64 });
+            return Err(NotAdded::TooNew(TooNew::Size { len: size as u64, limit: limit as u64 }));
         }
         let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.ordinary };
         // An *early grant* assigns a task in the same entry that records its submission. That submission is in the lane
@@ -116,7 +120,7 @@ impl CommandBatch {
         // A command for the ZooKeeper tree may exceed the usual size limit. Count it only up to that limit. Otherwise
         // it would fit only into an empty lane.
         if lane.bytes + size.min(wire::MAX_COMMAND) > WAITING_MAX && !is_grant {
-            return Err(Full::Batch);
+            return Err(NotAdded::Full);
         }
         lane.bytes += size;
         lane.waiting.push_back((command, size, waiter));
@@ -302,7 +306,7 @@ mod tests {
     }
 
     fn waiter(number: u64) -> WaitingRequest {
-        WaitingRequest { origin: Origin { node: NodeId(1), number, turn: 1 }, from: NodeId(1) }
+        WaitingRequest::new(Origin { node: NodeId(1), number, turn: 1 }, NodeId(1))
     }
 
     #[test]
@@ -354,9 +358,9 @@ mod tests {
     #[test]
     fn what_is_too_large_is_refused_before_it_waits() {
         let mut batch = CommandBatch::default();
-        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None, Version::NEWEST), Err(Full::Command { .. })));
+        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None, Version::NEWEST), Err(NotAdded::TooNew(_))));
         while batch.push(put(1024 * 1024), None, Version::NEWEST).is_ok() {}
-        assert_eq!(batch.push(put(1024 * 1024), None, Version::NEWEST), Err(Full::Batch));
+        assert_eq!(batch.push(put(1024 * 1024), None, Version::NEWEST), Err(NotAdded::Full));
     }
 
     #[test]

@@ -211,7 +211,7 @@ mod tests {
         for (number, prefix) in (1..).zip(prefixes) {
             let origin = Origin { node: NodeId(1), number, turn: 1 };
             let query = Query::Watch(Watch { prefix: prefix.into(), after: Revision(0) });
-            let blocked = BlockingQuery { waiter: WaitingRequest { origin, from: NodeId(1) }, query, until: Nanos(1) };
+            let blocked = BlockingQuery { waiter: WaitingRequest::new(origin, NodeId(1)), query, until: Nanos(1) };
             assert!(queries.insert(Subject::Keys(prefix.into()), blocked));
         }
         for key in ["", "a", "a/b", "a/b/c/d", "a/b/d", "a/bcd", "a/d", "a\u{e8}/x", "a\u{e9}", "b/a", "c"] {

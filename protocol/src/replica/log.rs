@@ -28,7 +28,7 @@ use super::batch::{self, EntryContents, Placed};
 use super::blocking_queries::Subject;
 use super::history::events::derive_events;
 use super::requests::UnconfirmedRead;
-use super::upgrade;
+use super::{too_new, upgrade};
 use crate::client::Denied;
 use crate::consensus;
 use crate::durable::{Entry, Payload};
@@ -259,7 +259,7 @@ impl Replica {
             while let Some(Placed { waiter, .. }) =
                 waiters.next_if(|waiting| is_proposed_entry && waiting.place == place)
             {
-                self.respond(waiter, Ok(answer.clone()), effects);
+                self.respond(waiter, Ok(too_new::explain(command, &answer, waiter.too_new)), effects);
             }
         }
         // Requests are left only if an entry of another leader has taken this index. Their commands are then certainly

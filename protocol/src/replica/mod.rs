@@ -48,6 +48,7 @@ mod restoration;
 mod snapshots;
 mod task_times;
 mod time_skips;
+mod too_new;
 mod upgrade;
 mod voters;
 mod waits;

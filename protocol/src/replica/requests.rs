@@ -22,8 +22,9 @@
 use std::time::Duration;
 
 use super::Replica;
-use super::batch::{self, Placed, WaitingRequest};
+use super::batch::{NotAdded, Placed, WaitingRequest};
 use super::blocking_queries::{BlockingQuery, Subject};
+use super::too_new::{self, TooNew};
 use crate::client::timeouts::{HOLD, SWEEP};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
 use crate::consensus::{self, ReadMode};
@@ -58,7 +59,7 @@ pub(super) struct Forwarded {
 
 impl Replica {
     pub(super) fn on_request(&mut self, now: Nanos, from: NodeId, request: Request, effects: &mut Effects) {
-        let waiter = WaitingRequest { origin: request.origin, from };
+        let waiter = WaitingRequest::new(request.origin, from);
         if let RequestBody::Read { query, .. } = &request.body
             && let Err(why) = check_query(query)
         {
@@ -156,28 +157,36 @@ impl Replica {
             RequestBody::Read { query, .. } => return self.read(now, waiter, query, effects),
             RequestBody::HandOver { to, epoch } => return self.on_hand_over(now, waiter, to, epoch, effects),
         };
+        self.add_to_batch(command, waiter, effects);
+    }
 
-        // `since` is the first cluster version that has this command.
-        let (version, needed) = (self.state.version(), command.since());
-        if version < needed {
-            let why = format!("the cluster has version {version}, and this needs {needed}: upgrade all nodes first");
-            return self.respond(waiter, Ok(Answer::Refused(Refused::Invalid(why))), effects);
-        }
-
-        // Add the command to the batch. If it does not fit, forget its early grants and tell the client.
-        let session_and_seq = match &command {
-            Command::Client { session, seq, .. } => Some((*session, *seq)),
+    /// Adds the command of a request to the batch. If that is not possible, the client is asked to try again later, or
+    /// the command is refused as too new.
+    fn add_to_batch(&mut self, command: Command, waiter: WaitingRequest, effects: &mut Effects) {
+        let write = match command {
+            Command::Client { session, seq, first_incomplete, .. } => Some((session, seq, first_incomplete)),
             _ => None,
         };
-        let Err(full) = self.batch.push(command, Some(waiter), self.state.version()) else { return };
-        if let Some((session, seq)) = session_and_seq {
+        // `since` is the first cluster version that has this command.
+        let (version, needed) = (self.state.version(), command.since());
+        let added = if version < needed {
+            Err(NotAdded::TooNew(TooNew::Operation { version, needed }))
+        } else {
+            self.batch.push(command, Some(waiter), version)
+        };
+        let Err(why) = added else { return };
+        if let Some((session, seq, _)) = write {
             self.early_grants.forget(session, seq);
         }
-        let response = match full {
-            batch::Full::Batch => Err(Denied::Busy),
-            batch::Full::Command { len, limit } => Ok(Answer::Refused(Refused::TooLarge { len, limit })),
-        };
-        self.respond(waiter, response, effects);
+        match (why, write) {
+            (NotAdded::Full, _) => self.respond(waiter, Err(Denied::Busy), effects),
+            // The refusal must also hold for the other copies of this write, so it goes through the log (V5).
+            (NotAdded::TooNew(reason), Some((session, seq, first_incomplete))) => {
+                let placeholder = Command::Client { session, seq, first_incomplete, operation: too_new::placeholder() };
+                self.add_to_batch(placeholder, WaitingRequest { too_new: Some(reason), ..waiter }, effects);
+            }
+            (NotAdded::TooNew(reason), None) => self.respond(waiter, Ok(Answer::Refused(reason.into())), effects),
+        }
     }
 
     /// Attaches a repeated request to its earlier copy, if that copy has not been applied yet. A second copy in the log

@@ -231,7 +231,11 @@ impl Fleet {
     }
 
     fn write(&mut self, operation: Operation) -> Answer {
-        let seq = Seq(self.asked);
+        self.write_as(Seq(self.asked), operation)
+    }
+
+    /// Sends a write with this sequence number, which may be another copy of an earlier write.
+    fn write_as(&mut self, seq: Seq, operation: Operation) -> Answer {
         let body = RequestBody::Write { session: self.client, seq, first_incomplete: seq, operation };
         self.ask(body).expect("a leader answers")
     }
@@ -440,14 +444,19 @@ fn v4_a_node_that_speaks_less_stops_and_names_both_versions() {
     }
 }
 
-#[test]
-fn v2_a_command_that_the_first_release_cannot_read_waits_for_version_2() {
-    let (mut fleet, [leader, x, y]) = Fleet::new();
+/// Returns a submission that is too large for version 1, but not for version 2.
+fn large_submission() -> Operation {
     let task = |number| TaskSpec {
         once_key: Some(format!("{number:0200}")),
         ..TaskSpec::new("resize", vec![7; wire::MAX_VALUE / 1_000])
     };
-    let large = Operation::Submit((0..1_000).map(task).collect());
+    Operation::Submit((0..1_000).map(task).collect())
+}
+
+#[test]
+fn v2_a_command_that_the_first_release_cannot_read_waits_for_version_2() {
+    let (mut fleet, [leader, x, y]) = Fleet::new();
+    let large = large_submission();
     let answer = fleet.write(large.clone());
     let first = (wire::MAX_VALUE + 64 * 1024) as u64;
     assert!(matches!(answer, Answer::Refused(Refused::TooLarge { limit, .. }) if limit == first), "{answer:?}");
@@ -455,6 +464,29 @@ fn v2_a_command_that_the_first_release_cannot_read_waits_for_version_2() {
     fleet.pass(5_000);
     let answer = fleet.write(large);
     assert!(matches!(answer, Answer::Submitted(_)), "{answer:?}");
+}
+
+#[test]
+fn v5_a_delayed_copy_of_a_write_that_was_too_new_is_refused_after_the_upgrade() {
+    for (operation, reason) in [(Operation::ForgetTasks(Vec::new()), "this needs 3"), (large_submission(), "TooLarge")]
+    {
+        let (mut fleet, voters) = Fleet::new();
+        let seq = Seq(fleet.asked);
+        let answer = fleet.write_as(seq, operation.clone());
+        assert!(format!("{answer:?}").contains(reason), "{answer:?}");
+        for node in voters {
+            fleet.start(node, 3);
+            fleet.pass(3_000);
+            fleet.open(node);
+        }
+        fleet.pass(5_000);
+        assert_eq!(fleet.version(), Version(3));
+
+        let answer = fleet.write_as(seq, operation.clone());
+        assert!(matches!(&answer, Answer::Refused(Refused::Invalid(why)) if why.contains("has risen")), "{answer:?}");
+        let answer = fleet.write(operation);
+        assert!(!matches!(answer, Answer::Refused(_)), "a new write is executed: {answer:?}");
+    }
 }
 
 /// A client outside of the cluster.
