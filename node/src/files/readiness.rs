@@ -23,21 +23,25 @@ impl Files {
 
     /// Returns the reason why this node cannot keep its copy of the archive, if it stores the log.
     pub(crate) fn archive_failure(&self) -> Option<String> {
+        // `part` is the node's role in the log. A node that is `Outside` is neither a voter nor a learner.
         self.archive.failure().filter(|_| self.part() != Part::Outside)
     }
 
-    /// Waits until this node is a voter, then until it has the history and the archive and all nodes have repaired
-    /// their copies, and marks it as ready. Only a missing archive delays that for longer than
-    /// [`FIRST_FILES_TIMEOUT`].
+    /// Waits until this node is a voter and has received its files, and then marks it as ready. Only a missing archive
+    /// delays that for longer than [`FIRST_FILES_TIMEOUT`].
     pub(super) async fn await_first_files(self: Arc<Self>) {
         let mut mastership = self.mastership.clone();
         let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();
+        // An older cluster version exchanges no files, so there is nothing to wait for.
         if is_voter && self.peers.exchanges_files().await {
-            // The history is filled only when the list of erased tasks is known. This input makes the machine read that
-            // list.
+            // The node fetches the task history from its peers only when it knows which tasks were erased. This input
+            // makes the state machine for files read that list.
             self.step(Input::JoinedLog);
+
+            // Wait for the history. Meanwhile, every node copies its files that lack a second copy (`Repair`).
             let history = timeout(FIRST_FILES_TIMEOUT, poll_until(|| self.history.is_filled()));
             let _ = tokio::join!(history, self.run_pass_everywhere(MaintenancePass::Repair, FIRST_FILES_TIMEOUT));
+
             // This has no time limit, because a large archive takes long, and the cluster promises not to lose the
             // results in it.
             poll_until(|| self.archive.has_caught_up()).await;

@@ -1,11 +1,12 @@
-//! Converts operations to the oldest encoding that can express them, so that an old cluster can read them. A
-//! submission, for example, has three variants: `Submit` has only the tasks, `SubmitPlanned` adds their plans, and
-//! `SubmitWith` adds options.
+//! Converts operations to the oldest encoding that can express them, so that an old cluster can read them.
 //!
-//! `since` returns the first cluster version that has an operation. Tasks have typed options from version 4 on. For
-//! older versions, `write_labels` encodes the options in a task's labels and idempotency key, and returns false if one
-//! does not fit. Then the operation has no old form. In the operations for undo tasks, `by` is the task that does the
-//! undoing.
+//! For example, a submission has three variants: `Submit` has only the tasks' specs (their basic fields, such as type,
+//! input and labels), `SubmitPlanned` adds their plans, and `SubmitWith` adds options. `Operation::submit` chooses the
+//! first variant that is enough.
+//!
+//! That may still be too new: `since` returns the first cluster version that accepts an operation. `downgraded` then
+//! rewrites the operation for the older version. Before version 4, tasks have no typed options, so `write_labels`
+//! encodes them in a task's labels and idempotency key. If an option does not fit there, the operation has no old form.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +64,7 @@ impl Operation {
                 let options = options.into_iter().map(|(index, it)| (index, it.unpack().essential().into())).collect();
                 Self::SubmitWith { tasks, plans, options }
             }
+            // The cluster has no typed options, so they move into the labels of each task.
             Self::SubmitWith { mut tasks, plans, options } => {
                 for (index, options) in options {
                     let mut options = options.unpack();
@@ -73,17 +75,20 @@ impl Operation {
                 }
                 without_options(tasks, plans)
             }
+            // `by` is the undo task. The older `Undo` has only its spec, so it can express no plan.
             Self::AddUndo { task, fence, by } => {
                 let TaskDefinition { mut spec, plan, options } = *by;
                 let fits = write_labels(&mut spec, options) && plan == TaskPlan::default();
                 fits.then(|| Self::Undo { task, fence, by: Box::new(spec) })?
             }
+            // The older `Set` has no typed options either. `old_form` fails if it cannot express the schedule.
             Self::Schedule(ScheduleOperation::Define { name, mut schedule, next }) => {
                 write_labels(&mut schedule.task.spec, std::mem::take(&mut schedule.task.options)).then_some(())?;
                 Self::Schedule(ScheduleOperation::Set { name, schedule: Box::new(schedule.old_form()?), next })
             }
             _ => return None,
         };
+        // Even the converted operation may be too new for this cluster.
         (old.since() <= version).then_some(old)
     }
 
@@ -126,7 +131,8 @@ impl Operation {
 impl Options {
     /// Returns the options without those that change nothing about the task in an old cluster.
     pub(super) fn essential(self) -> Self {
-        // The task's spec has the retries, the timeout and the backoff, too, so an old cluster gets them from there.
+        // `chosen` has the retry settings and time limits that the submitter has set explicitly. The task's spec has
+        // the retries, the timeout and the backoff, too, so an old cluster gets them from there.
         let chosen = self.chosen.map(|it| PolicyChoices { retries: None, timeout: None, backoff: None, ..*it });
         Self { trace_state: None, chosen: chosen.and_then(PolicyChoices::into_option), ..self }
     }

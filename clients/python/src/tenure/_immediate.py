@@ -1,9 +1,13 @@
 """The immediate mode, in which a submission runs its task without a cluster and returns when the task has finished.
 
-It lets an application test its code without starting a cluster and a worker.
+It lets an application test its code without starting a cluster and a worker. The submission goes to
+``LocalRunner.submit``, whose ``_submit`` runs the task and returns a ``FinishedTask`` with the outcome.
 
-A ``Finish`` is a function that runs a coroutine to its end and returns its result. ``new`` is the description of a
-task, as it would be sent to a cluster.
+The code that runs a task is blocking, but the task's function may be ``async``. So that code receives ``finish``, a
+function that runs a coroutine to its end and returns its result. ``block`` supplies it for a blocking caller, and
+``wait`` for an ``async`` one.
+
+Throughout the file, ``new`` is the JSON body with which the task would be submitted to a cluster.
 """
 
 from __future__ import annotations
@@ -77,12 +81,16 @@ class LocalRunner:
         return await asyncio.wrap_future(running)
 
     def _submit(self, call: Call[T], options: Mapping[str, Any], finish: Finish) -> Task[T]:
+        # Build and check the submission as for a cluster. `given` drops the options that are not set, and `function`
+        # is `None` if the call has only the name of a task type.
         options, function = given(options), function_of(call.kind)
         new = describe(call, options=options)
         if (size := len(new["payload_text"].encode())) > INPUT_MAX:
             raise TenureError(f"the input has {size} bytes, more than the {INPUT_MAX} allowed", code="too-large")
         task = self.task(Call(function or call.kind, call.args, call.kwargs), new, finish)
-        tell_submitted(new, ID)
+        tell_submitted(new, ID)  # Calls the application's hooks for a recorded task.
+
+        # Run the task, unless one of its dependencies has failed. `task.status()` runs it to its end.
         if any(isinstance(one, FinishedTask) and one.status().state != "done" for one in options.get("after", ())):
             end: Mapping[str, Any] = {"state": "failed", "message": "a task in `after` has failed", "attempts": 0}
         else:
@@ -97,12 +105,16 @@ class FinishedTask(Task[T]):
 
     def __init__(self, view: Mapping[str, Any], function: TaskFunction[Any, Any] | None) -> None:
         self.id, self._view = view["id"], view
+        # The inherited methods read these fields of `Task`. No task type is expected (`_of`), and no idempotency key
+        # can belong to another task (`_conflict`).
         self._of, self._function = None, function
         self._conflict, self._is_for_async = None, False
 
     def __await__(self) -> Generator[Any, None, T]:
         return self.result_async().__await__()
 
+    # The other inherited methods reach the cluster through `_http` or `_ends`, and so get a helpful error. The method
+    # is hidden from type checkers, which would otherwise accept any attribute.
     if not TYPE_CHECKING:
 
         def __getattr__(self, name):

@@ -3,13 +3,16 @@
 //! Suppose that an order has charged a card, and then panics because of a bug in new code. A failure would undo the
 //! steps of the task, and perhaps its parent's steps too. So a mistake in the code pauses such a task instead.
 //!
-//! The decision depends on the `ErrorCause` of the error: `Work` is an ordinary failure, `Rule` an exceeded limit or a
-//! broken rule, and `Bug` a panic outside of steps or a result that cannot be sent. `Outcome` is a mistake after the
-//! code of a step has run, but before its outcome was stored. `TaskError::fault` returns this cause.
-//!
 //! `run_handler` runs the handler, and passes any error to `prepare_report`. That function reports either a failure or
 //! a `Suspension`, which ends the attempt without using a retry. The handler may have asked for the suspension, for
-//! example to sleep, or `should_pause` may choose it. The *journal* is the attempt's view of the task's steps.
+//! example to sleep. Otherwise `should_pause` decides, mainly by the error's cause, which `TaskError::fault` returns:
+//!
+//! | `ErrorCause` | meaning | the task pauses |
+//! |---|---|---|
+//! | `Work` | an ordinary failure | only if the handler has asked for pauses |
+//! | `Bug` | a panic outside of steps, or a result that cannot be sent | if it has steps |
+//! | `Rule` | an exceeded limit or a broken rule | if it is part of a workflow |
+//! | `Outcome` | a step's code has run, but a mistake left its outcome unstored | if it is part of a workflow |
 
 use std::panic::AssertUnwindSafe;
 
@@ -58,6 +61,7 @@ pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
 /// Returns the error for a panic outside of steps. If the code of a step has run without storing its outcome, the error
 /// says so, because a plain pause would run that code again each minute.
 fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
+    // The journal is the attempt's view of the task's steps.
     let journal = cx.begun_journal();
     // `halted_by` is the error with which a step has already ended the attempt. `cut_off` names a step whose code was
     // dropped midway.
@@ -80,6 +84,8 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
         blame_for(cx, &error).await;
         return error;
     };
+
+    // A restart runs the task from the top again, and commits the effects that the handler has collected so far.
     if let Suspension::Restart(restart) = &mut suspension {
         restart.effects = cx.effects().take();
     }
@@ -87,6 +93,7 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
     if !is_relayed && !is_in_workflow(cx) {
         compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
     }
+    // The last progress stays visible while the task waits, so store it first.
     cx.reports().flush_progress(cx).await;
     // `lowered` converts the suspension to an older form if the cluster does not know it.
     TaskError::suspended(compat::steps::lowered(cx.client(), suspension).await)
@@ -101,6 +108,7 @@ async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool 
         _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
         ErrorCause::Work => false,
         ErrorCause::Rule | ErrorCause::Outcome if is_in_workflow(cx) => true,
+        // Any other mistake pauses only a task with steps. Only the cluster knows the steps of an external worker.
         _ => has_known_steps(cx) || (is_relayed && finds_steps(cx).await),
     }
 }

@@ -1,5 +1,12 @@
-//! Writes the archive's metadata to a snapshot image and restores it: the settings and counters, the bundles, the
-//! frames that are not on disk yet, the index, and the idempotency keys.
+//! Writes the archive's part of the replicated state to a snapshot image, and restores it.
+//!
+//! Archived tasks are in files, one for each bundle, and a snapshot does not contain these files. It contains the
+//! `catalog`, which describes the bundles and has the index from task ids to bundles, and the tasks' idempotency keys.
+//! It also has the content of the bundles that are not on disk yet, as *frames*. A frame is one encoded part of a task,
+//! such as its record or one of its steps.
+//!
+//! `into_items` lists all this as records, and `restore_archive` adds one record back. An image may be damaged, so each
+//! record is checked against those before it.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +21,7 @@ use crate::tasks::Tasks;
 use crate::types::TaskId;
 use crate::version::Version;
 
-/// A record of a snapshot image, or a frame of an archived task.
+/// A record of the archive in a snapshot image. `Children` is the exception.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ArchiveItem {
     /// The settings and the counters of the archive.
@@ -24,8 +31,10 @@ pub(crate) enum ArchiveItem {
     Frame(u64, Frame),
     /// An entry of the index: a range of consecutive task ids in one bundle.
     Run(Run),
+    /// The idempotency key of an archived task.
     Key(TaskId, ArchivedKey),
-    /// Children of a task. This is only a frame, and never a record of an image.
+    /// The ids of an archived task's children. Frames use the same encoding as images, and this variant occurs only
+    /// inside a frame.
     Children(Vec<TaskId>),
     /// A prefix with a quota, and the size of its finished tasks that could not be archived at the last try. Since
     /// [`Version::V11`].
@@ -57,11 +66,14 @@ impl Tasks {
             ArchiveItem::Head(head) => {
                 let had_no_head = catalog.head == Head::default();
                 catalog.edit_head(|stored| *stored = head);
+                // Both fields are counters of bundles.
                 had_no_head && self.version >= Version::V10 && head.next_bundle.max(head.sealed) <= COUNTER_MAX
             }
             ArchiveItem::Bundle(bundle) => {
-                // During a restore, `has_removed` means that the number was assigned, and is not in the table yet.
-                let is_valid = catalog.has_removed(bundle.number)
+                // `has_removed` is true for a number that was assigned and is not in the table. During a restore, that
+                // is a bundle whose record has not been read yet.
+                let is_expected = catalog.has_removed(bundle.number);
+                let is_valid = is_expected
                     && bundle.prefix.len() <= MAX_KIND
                     && bundle.bytes <= BYTES_MAX
                     && bundle.tasks < u32::MAX;
@@ -74,10 +86,12 @@ impl Tasks {
                 let mut frames = catalog.frames.remove(&number).unwrap_or_default();
                 frames.push(frame);
                 catalog.frames.insert(&number, frames);
+                // The state has frames only for a bundle whose file is not stored yet.
                 catalog.bundle(number).is_some_and(|bundle| !bundle.is_stored())
             }
             ArchiveItem::Run(run) => {
-                // The range must have only finished tasks of its bundle, which neither the index nor a record has yet.
+                // The range must have only finished tasks of its bundle. None of them may be in the index already, or
+                // still have a record in memory.
                 let ids = run.first..=run.last;
                 let covers_run = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
                 let is_valid = run.is_within_block()
@@ -94,6 +108,7 @@ impl Tasks {
             ArchiveItem::Key(task, key) => self.add_archived_key(task, key),
             ArchiveItem::Children(_) => false,
             ArchiveItem::Leftover(prefix, leftover) => {
+                // `get` finds the prefix that covers a name, which must be exactly this one.
                 let has_quota = self.prefix_quotas.get(&prefix).is_some_and(|(found, _)| found == prefix);
                 self.version >= Version::V11 && has_quota && self.archive.leftovers.insert(&prefix, leftover).is_none()
             }

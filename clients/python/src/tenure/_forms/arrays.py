@@ -1,9 +1,13 @@
-"""The form of a numpy array: its dtype, its shape, and its bytes in C order or its list of objects.
+"""Encodes and decodes the numpy arrays in a task's input or result.
 
-Nothing is compressed, so a decoded array is no larger than its text. Only decoding imports numpy.
+JSON has no numpy arrays, so the encoder asks ``form_of`` for a *form*: a tag that names the type, and the parts from
+which ``DECODERS`` rebuilds the value. For example, ``numpy.zeros((2, 3))`` has the tag ``tenure:array`` and the parts
+``{"dtype": "<f8", "shape": [2, 3], "bytes": ...}``, with its bytes in C order.
 
-A *form* is the encoding of a value: a tag that names its type, and its parts. A *cell* is an item of an array of
-objects.
+An array of Python objects has a list of items in place of the bytes. The encoder would send a ``numpy.float32`` among
+them as a plain number, so ``cell`` wraps such scalars in a ``_Cell``, which has a form of its own.
+
+Nothing is compressed, so a small input cannot decode to a huge array. numpy is imported only when an array is handled.
 """
 
 from __future__ import annotations
@@ -28,12 +32,13 @@ def form_of(value: Any) -> tuple[str, Any] | None:
 def cell(value: Any) -> Any:
     """Wrap the numpy and pandas scalars in an item of an object array, so that they keep their classes."""
     if isinstance(value, sys.modules["numpy"].generic):
+        # A numpy scalar travels as an array without dimensions, which records its dtype.
         return _Cell("tenure:array-item", sys.modules["numpy"].asarray(value))
     if type(value) in (list, tuple):
         return type(value)(map(cell, value))
     if type(value) is dict:
         return {key: cell(item) for key, item in value.items()}
-    return next((_Cell(*form) for form_of in CELL_FORMS if (form := form_of(value))), value)
+    return next((_Cell(*form) for scalar_form_of in CELL_FORMS if (form := scalar_form_of(value))), value)
 
 
 def check_size(what: str, size: int) -> None:
@@ -83,6 +88,7 @@ def _is_portable(dtype: Any) -> bool:
         # Booleans, numbers, times, strings and raw bytes. The long doubles `g` and `G` differ between machines.
         return dtype.kind in "biufcmMSUV" and dtype.char not in "gG" and dtype.isbuiltin != _USER_DEFINED
     fields = [dtype[name] for name in dtype.names]
+    # A structured dtype must have no padding between its fields.
     return sum(field.itemsize for field in fields) == dtype.itemsize and all(_is_portable(it.base) for it in fields)
 
 
@@ -111,8 +117,10 @@ def _extent(shape: list[Any]) -> int:
     return int(math.prod(length or 1 for length in shape))
 
 
+#: The functions that rebuild a value from its parts, by its tag.
 DECODERS: dict[str, Callable[[Any], Any]] = {
     "tenure:array": _decode_array,
+    # The empty index takes the scalar out of an array without dimensions.
     "tenure:array-item": lambda array: array[()],
 }
 

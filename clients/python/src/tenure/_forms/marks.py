@@ -1,18 +1,24 @@
-"""Marks: white space that shows that an input was written for a Python function, and how to read it.
+"""Marks: white space around the JSON of a task's input, which tells a Python worker how the function was called.
 
-For example, ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. Released workers and workers in other
-languages must still read the same JSON, so the difference is encoded in white space around it:
+The calls ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. The JSON cannot change, because workers of
+earlier releases and of other languages read it, too. But they ignore white space, so the caller appends ``MARK`` and
+then one character for each value: ``GIVEN`` if it has passed the value, or ``DEFAULT`` for a parameter's default::
 
-* ``MARK`` follows the JSON, and then ``GIVEN`` or ``DEFAULT`` for each value, which says whether the caller has
-  passed it or it is the parameter's default. Their number distinguishes one list argument from several arguments, and
-  ``null`` from no argument. In the example, ``f(1, 2)`` has two of them, and ``f([1, 2])`` has one.
-* The :mod:`.claims` of a caller list the arguments that do not match its own annotations. A space before the JSON
-  stands for empty claims, which say that everything matches. Any other claims travel in a task :mod:`.header`, which
-  also has the *names* of the arguments that were passed by name.
+    f(1, 2)      "[1, 2]" + MARK + GIVEN + GIVEN
+    f([1, 2])    "[1, 2]" + MARK + GIVEN
 
-The bytes of an input identify a task of a job, and are part of the idempotency key of a child, so they must stay the
-same in every release. Such an input has ``MARK`` only if its JSON is ambiguous, and its claims are always in the
-header. The same holds for an input that would be too large with the marks.
+In the same way, the marks distinguish ``f(None)`` from ``f()``.
+
+The caller also sends *claims*, which list the arguments that do not match its own annotations. A worker that finds any
+other mismatch knows that it runs another version of the code. Usually everything matches, and a single space before the
+JSON says so. Any other claims travel in a task header, together with a checksum of the input. This pair is the *seal*.
+The same header has the names of the arguments that were passed by name.
+
+Some inputs cannot take more white space. The bytes of an input identify a task of a job, and are part of the
+idempotency key of a child, so they must stay the same in every release. Other inputs would become too large. Such an
+input has marks only if its JSON is ambiguous, and its claims are always in the header.
+
+``Input.sent`` writes all of this for the caller, and ``Origin.of`` reads it for the receiver.
 """
 
 from __future__ import annotations
@@ -28,14 +34,16 @@ MARK, GIVEN, DEFAULT = "  ", " ", "\t"
 class Input(NamedTuple):
     """The input for a call."""
 
-    #: The text that all releases write for the call.
+    #: The JSON that all releases write for the call. It already has its marks if it would be ambiguous without them.
     text: str
     #: The marks that ``text`` still lacks. :meth:`sent` appends them, unless the bytes must stay as they are.
     ending: str
+    #: The caller's claims. They are empty if everything matches, and ``None`` if the caller makes no statement.
     claims: Claims | None
+    #: The names of the arguments that were passed by name, by their positions.
     names: Names
-    #: An argument position that neither the call nor the function has. The header lists its *seal*, the claims with a
-    #: checksum of the input, as the name of the argument at this position (see :mod:`.header`).
+    #: An argument position that neither the call nor the function has. The header lists the seal at this position, so
+    #: that a worker of an earlier release takes it for the name of an argument that the call lacks.
     free_place: int
 
     def sent(self, kind: str, *, keeps_bytes: bool = False) -> tuple[str, dict[str, str]]:
@@ -43,15 +51,17 @@ class Input(NamedTuple):
 
         With ``keeps_bytes``, the text gets no further marks, because its bytes identify the task.
         """
-        # The claims go into the header (`is_sealed`) if they are not empty, or if the text cannot have the marks.
         text = (" " if self.claims == {} else "") + self.text + self.ending
         # A character has at most four bytes, so a short text need not be encoded to be measured.
         if keeps_bytes or (len(text) > INPUT_MAX // 4 and len(text.encode()) > INPUT_MAX):
-            text, is_sealed = self.text, True
+            # No white space may be added, so even empty claims must travel in the header.
+            text, needs_seal = self.text, True
         else:
-            is_sealed = bool(self.claims)
-        seal = seal_for(text.encode(), self.claims) if is_sealed and self.claims is not None else ""
-        return text, headers_for(kind, self.names, seal, self.free_place) if seal or self.names else {}
+            needs_seal = bool(self.claims)
+
+        seal = seal_for(text.encode(), self.claims) if needs_seal and self.claims is not None else ""
+        headers = headers_for(kind, self.names, seal, self.free_place) if seal or self.names else {}
+        return text, headers
 
 
 def marks_of(payload: bytes) -> str | None:
@@ -66,16 +76,20 @@ def without_marks(text: str) -> str:
 
 
 class Origin(NamedTuple):
-    """The facts about the writer of an input."""
+    """The facts about a call that its receiver learns from the marks and the header."""
 
+    #: One ``GIVEN`` or ``DEFAULT`` for each value, or ``None`` if the input lacks ``MARK``.
     marks: str | None
-    #: ``None`` if the task has no header for this input.
+    #: The names of the arguments that were passed by name, or ``None`` if the task has no header for this input.
     names: Names | None
     claims: Claims | None
 
     @classmethod
     def of(cls, payload: bytes, header: Header | None) -> Origin:
-        marks, (names, claims) = marks_of(payload), header.contents(payload) if header else (None, None)
+        marks = marks_of(payload)
+        # `contents` returns two `None` if the seal shows that an operator has replaced the input.
+        names, claims = header.contents(payload) if header else (None, None)
+        # A space before a marked input stands for empty claims.
         if claims is None and marks is not None and payload[:1] == b" ":
             claims = {}
         return cls(marks, names, claims)

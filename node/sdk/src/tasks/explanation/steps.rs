@@ -55,15 +55,17 @@ pub(super) struct FailedUndo {
 impl ExplanationFacts {
     /// Reads the facts about steps. A task without steps needs no request.
     pub(super) async fn read_steps(&mut self, client: &Client) -> Result<(), Error> {
-        let is_closing = self.details.as_ref().is_some_and(|known| known.is_closing);
+        let is_closing = self.details.as_ref().is_some_and(|details| details.is_closing);
         let lacks_result = self.task.state.is_final() && !matches!(self.task.state, TaskState::Done { .. });
-        if (is_closing || lacks_result) && self.details.as_ref().is_some_and(|known| known.steps > 0) {
+        if (is_closing || lacks_result) && self.details.as_ref().is_some_and(|details| details.steps > 0) {
             let steps = steps_without_values(client, self.task.id).await?;
             self.steps.failed_undos = failed_undos(client, self.task.id, &steps).await?;
             if is_closing {
                 self.steps.closing = steps;
             }
         }
+
+        // If the task waits for children, find the first unfinished one. The children of a step form a job.
         let step = self.awaited_step().or(self.step_with_open_children());
         let Some(children) = step.and_then(|step| step.children.as_ref()) else { return Ok(()) };
         let job = JobCalls::new(client.clone(), children.name.clone(), Some(children.job));
@@ -78,19 +80,19 @@ impl ExplanationFacts {
     /// Finds out which of the tasks ahead of this one are closing or sleeping. The tasks ahead are its dependencies
     /// (`plan.after`) and the holder of its `one_per` key.
     pub(super) async fn read_tasks_ahead(&mut self, client: &Client) -> Result<(), Error> {
-        let Some(known) = &self.details else { return Ok(()) };
-        let earlier = known.plan.iter().flat_map(|plan| &plan.after).copied().take(NAMED_MAX);
-        let holder = known.limit_wait.as_ref().and_then(|wait| wait.running);
+        let Some(details) = &self.details else { return Ok(()) };
+        let earlier = details.plan.iter().flat_map(|plan| &plan.after).copied().take(NAMED_MAX);
+        let holder = details.limit_wait.as_ref().and_then(|wait| wait.running);
         let ahead: Vec<TaskId> = earlier.chain(holder).collect();
         if ahead.is_empty() {
             return Ok(());
         }
         // A task that the client's token may not see comes back as `None`.
-        for (known, id) in describe_own(client, &ahead).await?.into_iter().zip(ahead) {
-            let Some(known) = known else { continue };
-            self.steps.closing_ahead.extend(known.is_closing.then_some(id));
+        for (other, id) in describe_own(client, &ahead).await?.into_iter().zip(ahead) {
+            let Some(other) = other else { continue };
+            self.steps.closing_ahead.extend(other.is_closing.then_some(id));
             self.steps.is_behind_sleeper |=
-                holder == Some(id) && (known.awaited_step.is_some() || known.pause.is_some());
+                holder == Some(id) && (other.awaited_step.is_some() || other.pause.is_some());
         }
         Ok(())
     }
@@ -134,15 +136,15 @@ impl ExplanationFacts {
         };
 
         // Add the other waits, the unused signals, and a deadline that comes before the end of the wait.
-        let known = self.details.as_ref()?;
-        if !known.also_awaited.is_empty() {
-            text.push_str(&format!("; it also waits for {}", listed(&known.also_awaited)));
+        let details = self.details.as_ref()?;
+        if !details.also_awaited.is_empty() {
+            text.push_str(&format!("; it also waits for {}", listed(&details.also_awaited)));
         }
-        if known.queued_signals > 0 {
-            let signals = counted(known.queued_signals, "queued signal");
+        if details.queued_signals > 0 {
+            let signals = counted(details.queued_signals, "queued signal");
             text.push_str(&format!("; it has {signals} that no open wait takes, so a name may be misspelled"));
         }
-        let deadline = known.plan.as_ref().and_then(|plan| plan.deadline);
+        let deadline = details.plan.as_ref().and_then(|plan| plan.deadline);
         if let Some(deadline) = deadline.filter(|deadline| step.until.is_none_or(|until| *deadline < until)) {
             text.push_str(&format!("; the task fails at its deadline, in {}", self.time_until(deadline)));
         }
@@ -152,9 +154,9 @@ impl ExplanationFacts {
     /// Returns two reasons if the task is paused: the cause, and the remedy. `not_before` is the earliest time of its
     /// next attempt.
     pub(super) fn paused(&self, not_before: ClusterTime) -> Vec<Reason> {
-        let Some(known) = &self.details else { return Vec::new() };
-        let Some(pause) = &known.pause else { return Vec::new() };
-        let next = if known.needs_resume {
+        let Some(details) = &self.details else { return Vec::new() };
+        let Some(pause) = &details.pause else { return Vec::new() };
+        let next = if details.needs_resume {
             "it waits to be resumed".to_owned()
         } else if not_before > self.now && not_before != ClusterTime::NEVER {
             format!("it tries again in {}", self.time_until(not_before))
@@ -172,8 +174,8 @@ impl ExplanationFacts {
 
     /// Returns the work that remains after the end of the task, if there is any.
     pub(super) fn closing(&self) -> Option<Reason> {
-        let known = self.details.as_ref().filter(|known| known.is_closing)?;
-        Some(reason(ReasonCode::After, format!("it is still closing: {}", self.remaining_work(known))))
+        let details = self.details.as_ref().filter(|details| details.is_closing)?;
+        Some(reason(ReasonCode::After, format!("it is still closing: {}", self.remaining_work(details))))
     }
 
     /// Returns a reason for each step whose undo task has ended without a result.
@@ -195,14 +197,14 @@ impl ExplanationFacts {
     /// Returns a reason if the task is dead and has queued signals that only a replay can receive, but has not been
     /// replayed yet.
     pub(super) fn stranded_signals(&self) -> Option<Reason> {
-        let known = self.details.as_ref().filter(|known| known.queued_signals > 0 && known.stage.is_dead())?;
-        let (signals, id) = (counted(known.queued_signals, "queued signal"), self.task.id);
+        let details = self.details.as_ref().filter(|details| details.queued_signals > 0 && details.stage.is_dead())?;
+        let (signals, id) = (counted(details.queued_signals, "queued signal"), self.task.id);
         let text = format!(
             "it has {signals} that only its replay can receive; run `tenure task replay {id}` when no other task with \
              its key is unfinished"
         );
         // The advice applies only to a dead task that was not replayed yet, and is not the child of a step.
-        is_listed(known).then(|| reason(ReasonCode::Failed, text))
+        is_listed(details).then(|| reason(ReasonCode::Failed, text))
     }
 
     /// Returns true if the newest attempt follows one that was suspended. A suspension adds no line to the history, so
@@ -220,8 +222,8 @@ impl ExplanationFacts {
     }
 
     /// Describes what a closing task is still waiting for.
-    fn remaining_work(&self, known: &TaskDetails) -> String {
-        if let Some(stopping) = &known.stopping {
+    fn remaining_work(&self, details: &TaskDetails) -> String {
+        if let Some(stopping) = &details.stopping {
             let number = stopping.attempt.number;
             return format!("attempt {number} must stop on {}", self.worker_name(number, stopping.node));
         }
@@ -250,6 +252,7 @@ impl ExplanationFacts {
         self.details.as_ref()?.awaited_step.as_deref()
     }
 
+    /// Returns a step of a closing task that has started children and has no outcome yet.
     fn step_with_open_children(&self) -> Option<&StepRecord> {
         self.steps.closing.iter().find(|step| step.children.is_some() && step.outcome.is_none())
     }
@@ -266,10 +269,11 @@ pub fn paused_at(step: &str) -> String {
 
 /// Finds the undo tasks without a result that these steps of the task `id` name, and reads the stage of each.
 async fn failed_undos(client: &Client, id: TaskId, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {
-    let undone = Vec::from_iter(failed_undos_of(id, steps).into_iter().take(FAILED_UNDOS_MAX));
-    let known = describe_own(client, &Vec::from_iter(undone.iter().map(|(task, _)| *task))).await?;
-    let stages = known.into_iter().map(|known| known.map(|known| known.stage));
-    let all = undone.into_iter().zip(stages);
+    // Each element has an undo task, and then the owner and the name of the step that it should have undone.
+    let undos = Vec::from_iter(failed_undos_of(id, steps).into_iter().take(FAILED_UNDOS_MAX));
+    let described = describe_own(client, &Vec::from_iter(undos.iter().map(|(task, _)| *task))).await?;
+    let stages = described.into_iter().map(|found| found.map(|details| details.stage));
+    let all = undos.into_iter().zip(stages);
     Ok(all.map(|((task, (owner, step)), stage)| FailedUndo { step, owner, task, stage }).collect())
 }
 

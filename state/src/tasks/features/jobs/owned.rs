@@ -3,6 +3,12 @@
 //! When a step of a workflow starts 500 children, the state stores them as a job with 500 members, whose *owner* is the
 //! workflow's task. Clients can read such a job by its name, like any other. But it appears in no list of jobs, and
 //! only its owner changes and removes it.
+//!
+//! The children may arrive in several parts. `create_owned` creates the job for the first part, and `add_to_owned_job`
+//! adds the members of each part. The remaining methods let the code for workflows inspect, stop and remove the job.
+//!
+//! `records` has the definition of each job, and `statuses` its progress. An `Allowance` has the quotas that limit what
+//! a job may add. The type `Step` is not a workflow step, but the context of the command that is being applied.
 
 use std::sync::Arc;
 
@@ -15,7 +21,8 @@ use crate::types::{JobId, TaskId};
 use crate::{NewChildren, RefusalCode, Refused, Step};
 
 impl Tasks {
-    /// Adds the members that the job does not have yet, and closes the job after the last one.
+    /// Adds the members that the job does not have yet, and closes the job after the last one. `first` is the member
+    /// number of the first of `tasks`.
     pub(in crate::tasks) fn add_to_owned_job(
         &mut self,
         (id, first): MemberKey,
@@ -29,6 +36,7 @@ impl Tasks {
         if expected == Some(total) {
             self.jobs.close(id, total)?;
         }
+        // Stop or finish the job if its new counts require that, and report the change.
         self.settle_jobs(step);
         Ok(())
     }
@@ -51,9 +59,14 @@ impl Jobs {
         check_size(part.tasks.len(), MAX_BATCH)?;
         // This is a trial on a copy, with a placeholder id. It only checks that the first part is valid.
         job.clone().accept_members((JobId(0), 1), &part.tasks)?;
+
+        // Estimate the quota for all members, in bytes. A task's weight is the part that depends on its content, and
+        // `charge` adds a fixed amount for each member.
         let (count, weights) = (part.tasks.len() as u64, part.tasks.iter().map(JobTask::weight).sum::<u64>());
         let charge = job.charge(part.total, weights.checked_div(count).unwrap_or(0) * part.total);
         self.check_room(charge + job.bytes(), allowance).map_err(as_cluster_full)?;
+
+        // The job's id is the next revision.
         let id = JobId(step.grant().0);
         self.insert(
             id,
@@ -83,8 +96,8 @@ impl Jobs {
 
     /// Returns the tasks of the members that have ended and stopped without a result.
     pub(in crate::tasks) fn unsuccessful(&self, id: JobId) -> impl Iterator<Item = TaskId> {
-        let of = move |phase| self.by_phase.range((id, phase, 0)..=(id, phase, u64::MAX));
-        let members = [MemberPhase::Failed, MemberPhase::Lost, MemberPhase::Cancelled].into_iter().flat_map(of);
+        let in_phase = move |phase| self.by_phase.range((id, phase, 0)..=(id, phase, u64::MAX));
+        let members = [MemberPhase::Failed, MemberPhase::Lost, MemberPhase::Cancelled].into_iter().flat_map(in_phase);
         members.map(move |&(.., number)| self.members[&(id, number)].task)
     }
 

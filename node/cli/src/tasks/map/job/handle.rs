@@ -1,4 +1,7 @@
-//! The requests about one job. They name its id, so they never reach a later job with the same name.
+//! The requests that `tenure map` and `tenure job` send about one job, to wait for it and to list or retry its tasks.
+//!
+//! A user may remove a job and create another with the same name while a command runs. So a `JobHandle` remembers the
+//! job's id and names it in each request, which therefore never reaches the later job.
 
 use std::time::Duration;
 
@@ -58,10 +61,11 @@ impl JobHandle {
         reconnecting(None, &self.output, request).await
     }
 
-    /// Shows the progress until the job has ended, and returns the job. Keeps the task that it waits for in `awaited`.
+    /// Shows the progress until the job has ended, and returns the job. Meanwhile, `awaited` has the id of the job's
+    /// first unfinished task, so that the caller can report on that task.
     pub(super) async fn ended(&self, awaited: &OpenTasks) -> Result<Job, Diagnostic> {
-        // If this process itself runs within a task's command, the guard reports that the task is waiting for another
-        // task.
+        // This process may itself be the command of a task. The guard then tells that task's worker that it is waiting,
+        // and `name` says for which task.
         let (mut waiting, mut progress) = (WaitGuard::begin(), ProgressLine::default());
         // The first request does not wait, so that the awaited task is reported even during a short wait.
         let mut wait = None;
@@ -105,7 +109,8 @@ impl JobHandle {
             let so_far = format!("{} will run again", counted(retried, "task"));
             progress.show(&so_far, &self.output);
             let response = self.cluster.poll(jobs::RETRY.request(&self.name, &request), LONG_POLL).await;
-            // A node of release 0.8.0 does not know the field `tasks`, so repeat the request with only the `numbers`.
+            // The request may select tasks through two fields, `tasks` and `numbers`. A node of release 0.8.0 knows
+            // only `numbers`, so repeat the request without `tasks`.
             if response.as_ref().is_err_and(api::compat::is_unknown_field) && request.tasks.take().is_some() {
                 continue;
             }

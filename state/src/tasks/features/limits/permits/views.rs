@@ -1,7 +1,8 @@
 //! The limits and the waits of tasks, as users see them.
 //!
 //! These are the read-only methods of `Permits`, which answer queries about limits and about the reason why a task
-//! waits. The *key* of a task is its option `one_per`: tasks with the same key run one at a time.
+//! waits. `accounts` has the counts of each limit, by its name. The *key* of a task is its option `one_per`: tasks with
+//! the same key run one at a time.
 
 use std::ops::Bound;
 
@@ -31,18 +32,21 @@ impl Permits {
         })
     }
 
-    /// Returns the limits for which a task waits in line. Returns `None` if the task really waits for a worker: its key
-    /// is free, and a similar task has found no worker, which closes their lane (see `lanes`).
+    /// Returns the limits and the key for which a task is queued, or `None` if they are not the reason why it waits.
+    ///
+    /// Suppose that many GPU tasks are queued for a limit. The first one gets a permit, but finds no free GPU. The
+    /// others would find none either, so their group, a *lane*, is closed and gets no permits. These tasks really wait
+    /// for a worker, so the result is `None`, unless another task also blocks their key.
     pub(in crate::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
         let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
         // The other task that holds or has reserved this task's key, if there is one.
-        let running =
+        let key_holder =
             task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserved_by(task)));
-        let is_closed = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
-        (running.is_some() || !is_closed).then(|| LimitWait {
+        let lacks_worker = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
+        (key_holder.is_some() || !lacks_worker).then(|| LimitWait {
             limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
             one_per: task.one_per.as_deref().map(str::to_owned),
-            running,
+            running: key_holder,
         })
     }
 }
