@@ -1,9 +1,14 @@
-//! Prefetching: attempts that wait at the node until a fast external worker, the *program*, has a free slot (D43 in
+//! Prefetching: attempts that wait at the node until a fast external worker has a free slot (D43 in
 //! `docs/internals/rules.md`).
 //!
-//! A short task takes less time than the commit that refills its slot. So a busy worker asks for about as many further
-//! attempts as it ends in one [`WINDOW`]. They stay at the node, which therefore knows that they have not begun. An
-//! attempt that gets no slot soon is *recalled*: it goes back to the master, so that another worker can run it.
+//! A short task takes less time than the commit that refills its slot. Suppose that a worker with 4 slots finishes 40
+//! tasks in one [`WINDOW`]. That number is its *pace*. Its node then asks the master for 32 attempts beyond the slots,
+//! which is the pace rounded down to a power of two, so that the next attempt is ready when a slot becomes free.
+//!
+//! These attempts stay at the node, which therefore knows that they have not begun. An attempt that gets no slot soon
+//! is *recalled*: it goes back to the master, so that another worker can run it.
+//!
+//! `on_result` and `on_time` measure the pace, and `queue` and `take_recall` time the recalls.
 //!
 //! # Invariants
 //!
@@ -21,8 +26,8 @@ use crate::types::{Fence, Nanos};
 /// The pace of a worker (its number of results in one `WINDOW`), and its attempts beyond its slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Prefetch {
-    /// The time from which results count towards the pace. A pause moves it into the future. `None` unless the program
-    /// has allowed prefetching.
+    /// The time from which results count towards the pace. A pause moves it into the future. `None` unless the external
+    /// worker has allowed prefetching.
     counts_from: Option<Nanos>,
     /// The period in which the pace is being measured, if there is one.
     window: Option<BusyPeriod>,
@@ -34,7 +39,8 @@ pub(super) struct Prefetch {
     queued: VecDeque<(Nanos, Fence)>,
 }
 
-/// A period that begins with a result while all slots are taken.
+/// One `WINDOW` in which results are counted. The first one begins with a result while all slots are taken, and others
+/// follow for as long as the size is above zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct BusyPeriod {
     end: Nanos,
@@ -42,6 +48,7 @@ struct BusyPeriod {
 }
 
 impl Prefetch {
+    /// Notes that the external worker has allowed prefetching.
     pub(super) fn allow(&mut self, now: Nanos) {
         self.counts_from.get_or_insert(now);
     }
@@ -55,7 +62,8 @@ impl Prefetch {
         self.expected_until.is_some()
     }
 
-    /// Counts a success. `running` includes its attempt.
+    /// Counts a successful attempt, and raises the size if the pace allows it. `running` is the number of the worker's
+    /// attempts, including this one.
     pub(super) fn on_result(&mut self, now: Nanos, running: usize, slots: u32) {
         if running >= slots as usize && self.counts_from.is_some_and(|from| from <= now) {
             self.window.get_or_insert(BusyPeriod { end: now + WINDOW, results: 0 });
@@ -68,8 +76,11 @@ impl Prefetch {
 
     /// Ends the window if its time has come, and asks for less if the worker has slowed down.
     pub(super) fn on_time(&mut self, now: Nanos, slots: u32) {
-        let earlier = self.expected_until.filter(|&until| now < until);
-        self.expected_until = if self.size > 0 { Some(now + PAUSE) } else { earlier };
+        // The master learns of a new size with a delay. So prefetched attempts are still expected for one `PAUSE` after
+        // the size has fallen to zero.
+        let unexpired = self.expected_until.filter(|&until| now < until);
+        self.expected_until = if self.size > 0 { Some(now + PAUSE) } else { unexpired };
+
         let Some(ended) = self.window.take_if(|window| window.end <= now) else { return };
         if ended.results <= self.size / 2 {
             self.size = ended.size(slots);
@@ -104,7 +115,8 @@ impl Prefetch {
         self.queued.retain(|&(_, queued)| queued != fence);
     }
 
-    /// Removes the attempts whose recall is due, and returns the highest of their fences.
+    /// Removes the attempts whose recall is due, and returns the highest of their fencing tokens. One token is enough,
+    /// because the caller recalls all attempts up to it that the external worker has not fetched.
     pub(super) fn take_recall(&mut self, now: Nanos) -> Option<Fence> {
         std::iter::from_fn(|| self.queued.pop_front_if(|(due, _)| *due <= now)).map(|(_, fence)| fence).max()
     }
@@ -117,7 +129,7 @@ impl Prefetch {
 }
 
 impl BusyPeriod {
-    /// Returns the size for this pace. It is zero unless each slot has had two tasks.
+    /// Returns the size for this pace. It is zero unless there were at least `PREFETCH_MIN` results, and two per slot.
     fn size(self, slots: u32) -> u32 {
         let is_fast = self.results >= PREFETCH_MIN.max(slots.saturating_mul(2));
         if is_fast { PREFETCH_MAX.min(1 << self.results.ilog2()) } else { 0 }
@@ -136,7 +148,7 @@ pub const PREFETCH_WAIT: Duration = Duration::from_millis(200);
 /// The time over which the pace is measured. At half that pace, an attempt still starts before its recall.
 const WINDOW: Duration = Duration::from_millis(80);
 
-/// The time without prefetching after a hand-back or a loan.
+/// The time without prefetching after the worker has returned an attempt unstarted, or a handler has lent its slot.
 const PAUSE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! The *outlook* of the state: the work that is due, and the time of the next timer. A test cluster uses it to skip
 //! ahead to that timer instead of waiting for it.
+//!
+//! For example, if the only task sleeps for a day, nothing is due and the next timer is a day away, so the test can
+//! advance its clock. While work is due, the test cluster waits, and compares successive outlooks to see whether that
+//! work makes progress. This is why a `DueWork` has an attempt count or a revision, which changes with such progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,9 +37,12 @@ impl State {
     /// Returns the outlook at this time. It visits every task that has not ended.
     #[must_use]
     pub fn outlook(&self, now: ClusterTime) -> Outlook {
+        // Ready mailboxes, tasks that wait for their first attempt, and running tasks are always due.
         let mut due: BTreeSet<DueWork> = self.actors.ready_stamps().map(DueWork::Mailbox).collect();
         due.extend(self.tasks.waiting().ids().map(|task| DueWork::Task(task, 0)));
         due.extend(self.tasks.assigned().iter().map(|task| DueWork::Task(task.id, task.attempts)));
+
+        // A *returned* task waits for a further attempt. It is due once its retry delay has passed.
         let mut next_retry = None;
         for task in self.tasks.returned() {
             if task.not_before <= now {
@@ -44,6 +51,9 @@ impl State {
                 next_retry = earliest([next_retry, Some(task.not_before)]);
             }
         }
+
+        // Take the first timer of each kind. `next_date` is the wall-clock time of the next tick of a schedule, which
+        // `time_of` converts to cluster time.
         let timers = [
             next_retry,
             self.next_date().map(|date| self.calendar.time_of(date)),

@@ -1,4 +1,9 @@
-"""Submits many tasks with the same options and returns their futures, for an executor and for ``Client.map``."""
+"""Submits many tasks with the same options and returns their futures, for an executor and for ``Client.map``.
+
+For example, ``executor.submit(add, 1, 2)`` must return a future without waiting for the cluster. ``Futures.add`` only
+builds the description of the task, and passes it to a ``Sender``, whose thread submits it later. ``Ends`` waits for the
+submitted tasks to finish, and sets the results of their futures.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +35,7 @@ class Futures:
         self._http, self._nodes = ends.http, ends.http.place.nodes
         self._options = options
         self._is_closed = False
+        # A thread does not survive a fork, so `PerProcess` creates another sender in a forked process.
         self._sender = PerProcess(lambda: Sender(ends, on_end=on_end, is_forked=process() != creator))
         self._sender.get().start()
         # Lets the sender's thread end when this object is garbage collected. At exit, the sender cleans up itself.
@@ -37,7 +43,9 @@ class Futures:
 
     def add(self, call: Call[Any]) -> TaskFuture[Any]:
         """Return the future of a new task."""
-        self._http.check_guards()  # The request is sent later, perhaps after the end of a test.
+        # Raises an error if this process must not give work to the cluster, for example during a test. It is checked
+        # here because the request is sent later, perhaps after the end of that test.
+        self._http.check_guards()
         new = describe(call, self._nodes, self._options)
         if self._is_closed:
             raise RuntimeError(CLOSED)
@@ -73,6 +81,7 @@ class Futures:
         self._sender.get().stop_tasks()
 
     def _results(self, calls: Iterator[Call[Any]], futures: deque[TaskFuture[T]], end: float | None) -> Iterator[T]:
+        """Yield the results in order, and submit one more call for each. ``end`` is the deadline for all results."""
         try:
             while futures:
                 result = futures[0].result(None if end is None else end - time.monotonic())
@@ -80,12 +89,14 @@ class Futures:
                 futures.extend(self.add(call) for call in islice(calls, 1))
                 yield result
         finally:
+            # If the caller stops early or a result raises an error, cancel the tasks that have not started.
             self._sender.get().withdraw(futures)
 
 
 def shared_options(options: Mapping[str, Any], resources: Resources | None) -> dict[str, Any]:
     """Return the options for all tasks. A wrong name or value fails here, before the first task."""
     check_options(options, TaskOptions)
+    # `given` keeps only the options that are set.
     shared = given({**options, "resources": resources} if resources else options)
-    sent_fields(shared)
+    sent_fields(shared)  # Converts the options to the fields of a request, only to check their values.
     return shared

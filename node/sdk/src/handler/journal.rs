@@ -1,24 +1,30 @@
-//! The journal: everything that one attempt knows about the steps of its task. The module `steps` sends the requests.
+//! The journal: everything that one attempt knows about the steps of its task.
 //!
-//! Suppose that a handler awaits a sleep of one day. The attempt must end here, so that its slot becomes free. The step
-//! records a **halt**, which is the outcome with which the attempt ends, and its future never resolves. So the handler
-//! cannot catch the halt, and cannot take a branch that a later attempt would not take (W2 in
-//! `docs/internals/rules.md`; the other codes in this file are on the same page).
+//! Suppose that a handler runs the step `charge`, sleeps for a day, and then runs the step `ship`. After the sleep, a
+//! new attempt runs the handler from its beginning, and must skip `charge`. The module `steps` runs each step and sends
+//! its requests, and it uses the journal as its memory:
 //!
-//! A **setback** is an outcome of a step that the handler may either catch or fail with: an error, a timeout or a
-//! failed child. A wait for a signal is **withdrawn** when the handler has dropped it or does not reach it, so that it
-//! does not keep the signal from other waits.
+//! 1. At the first step, `read` and `note_loaded` fetch the steps that earlier attempts have stored.
+//! 2. When the handler reaches a step, `claim` checks that its name is unique, and `take_stored` returns its record.
+//! 3. `note_answer` receives the cluster's response to each change of the step.
+//! 4. `note_success` or `note_setback` records what the step returns to the handler. A **setback** is an outcome that
+//!    the handler may either catch or fail with: an error, a timeout or a failed child.
 //!
-//! A **race** is a `select!` or the like, in which the handler drops some steps because another has returned first (see
-//! `races`). A step is **open** while the handler awaits it. Its `end_order` is its position in the order in which the
-//! steps ended, and its `StepTicket` is its position in the order in which the steps of this attempt began.
+//! The first attempt must end at the sleep, so that its slot becomes free. The step records a **halt**, which is the
+//! outcome with which the attempt ends, and its future never resolves. So the handler cannot catch the halt, and cannot
+//! take a branch that a later attempt would not take (W2 in `docs/internals/rules.md`).
+//!
+//! The remaining methods serve handlers that drop steps, for example in a `select!`. This is a **race**: one step wins,
+//! and the cluster stores which steps have lost, so that a later attempt takes the same branch. If a dropped step is a
+//! wait for a signal, it is also **withdrawn**, so that it does not keep the signal from other waits (see
+//! `begin_withdrawals`).
 //!
 //! # Invariants
 //!
 //! * The first halt is the end of the attempt, whatever the handler returns. No step begins after it.
 //!   There is one exception: if the code of a step has run and its outcome cannot be stored, that halt replaces the
 //!   first. Otherwise the next attempt would run this code again.
-//! * The future of the handler is dropped before the halt is reported (W4).
+//! * The future of the handler is dropped before the halt is reported (W4 on the same page).
 //! * Only the handler's own future runs steps. So each halt is seen at the end of the same poll.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,10 +63,11 @@ pub(crate) struct StepJournal {
     pub(crate) loaded: OnceCell<()>,
     /// The requests that store the races of this attempt, once there is one.
     pub(crate) storing_wins: Mutex<Option<StoringWins>>,
-    /// The steps that have begun in this attempt and have not returned to the handler yet.
+    /// The *open* steps, which have begun in this attempt and have not returned to the handler yet. This also tracks
+    /// the races, and the order in which steps have ended (the `end_order` of their records).
     open: Mutex<OpenSteps>,
     facts: Mutex<JournalFacts>,
-    /// The steps at the last read, once the attempt has read any.
+    /// A copy of the cluster's records of all steps of the task, as of the last `read`.
     known: Mutex<Option<KnownSteps>>,
     /// Set when the attempt has warned that the items in a step's value have another order when the value is read back,
     /// so that it warns only once.
@@ -70,9 +77,10 @@ pub(crate) struct StepJournal {
     contexts: OnceLock<Box<StepCx>>,
 }
 
+/// The progress of the attempt through its steps.
 #[derive(Default)]
 struct JournalFacts {
-    /// The stored steps that the attempt has not reached.
+    /// The steps that were stored before this attempt, and that it has not reached yet.
     stored: BTreeMap<String, StepRecord>,
     /// The names of the steps that the attempt has reached.
     used: BTreeSet<String>,
@@ -98,6 +106,7 @@ struct JournalFacts {
     received: BTreeMap<String, ClusterTime>,
     /// The steps that the handler has reached, in order, and the waits for signals that have returned to it.
     passage: Passage,
+    /// The batch of withdrawals that is in flight.
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
     withdrawn_batches: u64,
@@ -132,6 +141,7 @@ impl Setback {
 /// A step that has returned an error or a failed child.
 struct FailedStep {
     name: String,
+    /// The step's ticket: its position in the order in which the steps of this attempt began.
     began: StepTicket,
     /// The ticket of the newest step at the time when this step ended.
     ended: StepTicket,
@@ -188,10 +198,12 @@ impl StepJournal {
         slot.get_or_init(|| error);
     }
 
+    /// Returns the halt with which the attempt must end, if there is one.
     pub(crate) fn halted_by(&self) -> Option<&TaskError> {
         self.outcome_halt.get().or(self.halt.get())
     }
 
+    /// Locks and returns the steps that the handler is awaiting.
     pub(crate) fn open(&self) -> MutexGuard<'_, OpenSteps> {
         self.open.lock()
     }
@@ -204,13 +216,17 @@ impl StepJournal {
         facts.used.insert(name.to_owned())
     }
 
-    /// Reads the steps that the worker lacks, and wakes the waiting (parked) steps whose records are ready.
+    /// Updates `known` from the cluster, and wakes the open steps whose records are ready.
     pub(crate) async fn read(&self, client: &Client, task: TaskId) -> Result<(), Error> {
+        // The worker may have cached the steps of an earlier attempt (see `hand_on`). The cursor says which steps are
+        // known already, so that the cluster need not send them again.
         let cursor = self.known.lock().get_or_insert_with(|| client.step_cache().take(task)).cursor();
-        let batches = self.facts.lock().withdrawn_batches;
+        let batches_before = self.facts.lock().withdrawn_batches;
         let update = Update::read(client, task, cursor).await?;
-        // A withdrawal has ended during the read, so the result may show a signal that has since returned to the queue.
-        if self.facts.lock().withdrawn_batches != batches && self.loaded.initialized() {
+
+        // If a withdrawal has ended during the read, the result is discarded: it may show a wait with a signal that has
+        // since returned to the queue. The first read is always kept.
+        if self.facts.lock().withdrawn_batches != batches_before && self.loaded.initialized() {
             return Ok(());
         }
         let mut known = self.known.lock();
@@ -226,10 +242,14 @@ impl StepJournal {
         let mut facts = self.facts.lock();
         facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
         facts.count = facts.stored.len();
+
+        // Sort the stored waits for signals, for `begin_withdrawals`.
         // The cluster sets `is_unreceived` for a wait that is still open, or whose signal no code can have acted on.
         facts.unreceived = facts.stored.values().filter(|it| it.is_unreceived).map(|it| it.name.clone()).collect();
         let received = facts.stored.values().filter(|it| it.can_withdraw && !it.is_unreceived);
         facts.received = received.filter_map(|it| Some((it.name.clone(), it.ended?))).collect();
+
+        // The open steps need the order in which the stored steps ended, and the winners of their races.
         self.open().note_unreached(facts.stored.values());
         self.open().races.note_stored(&facts.stored);
     }
@@ -239,6 +259,7 @@ impl StepJournal {
         self.facts.lock().cancelled.push(name.to_owned());
     }
 
+    /// Returns the batch of withdrawals that is in flight, if there is one.
     pub(crate) fn withdrawals(&self) -> Option<Withdrawals> {
         self.facts.lock().withdrawals.clone()
     }
@@ -252,13 +273,15 @@ impl StepJournal {
     ) -> Option<Withdrawals> {
         let JournalFacts { cancelled, stored, unreceived, received, used, withdrawals, .. } = &mut *self.facts.lock();
         if withdrawals.is_none() {
-            // After a deployment, the new code may drop a wait whose signal the old code has received and acted on. The
-            // sign of that is a stored step that began after the wait ended, and that this attempt has not reached.
-            // Such a wait is not withdrawn, or its signal would be used twice. With a checkpoint, unreached steps are
-            // normal, and prove nothing.
-            // `attempt` is zero unless an attempt of this task has changed the step.
+            // First exclude the dropped waits whose signals were used already. Suppose that the old code received a
+            // signal and then ran the step `ship`, and that after a deployment the new code drops that wait.
+            // Withdrawing it would queue the signal again, so it would be used twice. The sign of this case is a step
+            // like `ship`: an attempt has changed it (`attempt > 0`), it began after the wait ended, and this attempt
+            // has not reached it. An attempt with a checkpoint skips steps anyway, so there this sign proves nothing.
             let has_later_step = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
             cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(has_later_step));
+
+            // The batch has the stored waits that the handler has not reached, and then the waits that it has dropped.
             let unreached = unreceived.drain(..).filter(|name| !used.contains(name)).map(|name| (name, false));
             let waits = Vec::from_iter(unreached.chain(cancelled.drain(..).map(|name| (name, true))));
             *withdrawals = (!waits.is_empty()).then(|| send(waits));
@@ -280,7 +303,8 @@ impl StepJournal {
         }
     }
 
-    /// Returns the greatest `end_order` of the waits for signals that have returned to the handler.
+    /// Returns the greatest `end_order` of the waits for signals that have returned to the handler. That is the
+    /// position of the latest such wait in the order in which the task's steps ended.
     pub(crate) fn last_wait(&self) -> u32 {
         self.facts.lock().passage.last_wait
     }
@@ -290,8 +314,8 @@ impl StepJournal {
         self.facts.lock().passage.note_wait(name, wait);
     }
 
-    /// Calls a function with the steps at the last read, if there was one, with those that the attempt has not reached,
-    /// and with its passage through the others.
+    /// Calls `look` with all steps as of the last read, the stored steps that the attempt has not reached, and the
+    /// order in which it has reached the others. Returns `None` if no steps are known.
     pub(crate) fn with_steps<T>(
         &self,
         look: impl FnOnce(&KnownSteps, &BTreeMap<String, StepRecord>, &Passage) -> T,
@@ -316,9 +340,12 @@ impl StepJournal {
     /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet. A step that
     /// followed a failure does not count once a replay has repeated the failed step with success.
     pub(crate) fn is_behind(&self) -> bool {
-        // `began` alone does not show this: it is cleared when a wait is withdrawn, and when a step is reopened by a
-        // replay or by a remedy (an operator's request that ends a pause). A signal or skip that a client has sent
-        // early has no `began` either, but it has an outcome, and no attempt has changed it.
+        // Each of these shows that an attempt has reached a step:
+        // * It has begun.
+        // * It has no outcome. A replay or an operator who reopens a step clears its `began`.
+        // * It is a wait for a signal that an attempt has changed. A withdrawal clears `began`, too.
+        // This leaves out a signal or a skip that a client has sent early: it has no `began`, it has an outcome, and no
+        // attempt has changed it.
         let was_reached = |step: &StepRecord| {
             step.began.is_some() || step.outcome.is_none() || (step.kind == StepKind::Signal && step.attempt > 0)
         };
@@ -347,8 +374,8 @@ impl StepJournal {
         let mut facts = self.facts.lock();
         facts.has_stored = true;
         facts.is_draining = record.is_draining;
-        // A suspension may name `last_ended` as its step. If it named a wait for a signal, the cluster would conclude
-        // that the handler has not seen that signal.
+        // An attempt that is suspended may tell the cluster that it has stopped at the step `last_ended`. If that were
+        // a wait for a signal, the cluster would conclude that the handler has not seen the signal.
         if record.outcome.is_some() && record.kind != StepKind::Signal {
             facts.last_ended = Some(record.name.clone());
         }

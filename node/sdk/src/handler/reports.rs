@@ -1,8 +1,8 @@
 //! The reports of a running attempt: its log, its progress and its checkpoint.
 //!
 //! A handler makes these reports through its `TaskCx`, which calls the attempt's `Reports`. In this file, the *log* is
-//! what the attempt prints, and not the replicated log. Old clusters have no operation for reports, so the progress and
-//! the checkpoint are stored in ordinary keys there (see `compat::report_keys`).
+//! what the attempt prints, and not the replicated log. Before cluster version 4, there is no operation for reports, so
+//! the progress and the checkpoint are stored in ordinary keys (see `compat::report_keys`).
 //!
 //! | report | place | lifetime |
 //! |---|---|---|
@@ -129,6 +129,7 @@ impl Reports {
         if attempt.number == 1 && !self.0.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
+        // The query depends on the cluster version: it reads either the task's checkpoint or an ordinary key.
         let query = report_keys::checkpoint_query(client, attempt.task).await?;
         let found: Option<Value> = client.read(query).await?.try_into()?;
         if found.is_some() {
@@ -142,7 +143,8 @@ impl Reports {
         self.0.has_checkpoint.load(Ordering::SeqCst)
     }
 
-    /// Adds the removal of the checkpoint to the effects.
+    /// Adds the removal of the checkpoint's ordinary key to the effects. A newer cluster needs this, too, because the
+    /// checkpoint may have been written before the upgrade.
     pub(crate) fn remove_checkpoint(&self, effects: &Effects, task: TaskId) {
         if self.0.has_checkpoint.load(Ordering::SeqCst) {
             report_keys::remove_checkpoint(effects, task);
@@ -188,11 +190,13 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
             let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
         }
         tokio::time::sleep(PROGRESS_EVERY).await;
-        // Wait for the next change. Both calls fail once the attempt has ended and has dropped the sender.
+        // Wait for the next change. `until_renewal` limits this wait, so that an old cluster's key is written again
+        // before it expires. Both calls fail once the attempt has ended and has dropped the sender.
         if changes.has_changed().is_err() || report_keys::until_renewal(changes.changed()).await.is_err() {
             break;
         }
     }
+    // This does nothing unless the progress was stored in a key.
     key.remove(&client).await;
 }
 

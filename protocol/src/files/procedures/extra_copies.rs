@@ -6,6 +6,10 @@
 //!
 //! The hand-over runs `ExtraCopies` for each batch of files. That orders one `ExtraCopy` for each file that needs a
 //! copy.
+//!
+//! Both are a `Procedure`, which is like an `async` function that is written by hand. `begin` returns the first thing
+//! to wait for, usually a request (`Next::Ask`), and `resume` gets each response and returns the next thing.
+//! `Intent::Pair` marks a request as being about an ordinary copy, and not about the hand-over itself.
 
 use std::collections::VecDeque;
 
@@ -30,6 +34,8 @@ impl ExtraCopies {
         Self { lacking: files, voters: VecDeque::new(), asked: None, staying: Vec::new() }
     }
 
+    /// Asks the next voter that could take some of the files whether it has them already. After the last voter, orders
+    /// a copy of each file that is still lacking.
     fn ask_next_voter(&mut self, cx: &StepContext<'_>) -> Next {
         while let Some(voter) = self.voters.pop_front() {
             let files = Vec::from_iter(self.lacking.iter().copied().filter(|file| may_take_copy(voter, *file, cx)));
@@ -50,7 +56,9 @@ impl Procedure for ExtraCopies {
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match (self.asked.take(), response) {
+            // The list of voters has been read. Ask the other voters that are up, the best one first.
             (None, Response::Voters(_)) => self.voters = cx.ranked_voters(0).into(),
+            // The voter has said which files it has. These need no further copy.
             (Some((voter, files)), Response::Locations(locations)) => {
                 for (file, _) in files.iter().zip(locations).filter(|(_, location)| *location != FileLocation::No) {
                     self.lacking.retain(|other| other != file);
@@ -83,13 +91,16 @@ impl Procedure for ExtraCopy {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
         let Some(Partner::Node(partner)) = cx.ledger.partner(self.file.id) else { return Next::DONE };
         self.voters.retain(|voter| may_take_copy(*voter, self.file, cx));
+        // Prefer voters that are not drained, and that are in another zone than the partner.
         cx.voters.sort_beside(&mut self.voters, partner.node, cx.environment);
+        // Look the file up on this node's disk first, because the request that sends it needs its age.
         if self.voters.is_empty() { Next::DONE } else { Next::Ask(Request::Find(vec![self.file.id])) }
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match response {
             Response::Files(found) => {
+                // If the file is missing from the disk, this node forgets it, and there is nothing to send.
                 cx.note_vanished(&[self.file.id], &found);
                 let Some(local) = found.first() else { return Next::DONE };
                 let node = self.voters.remove(0).node;

@@ -1,25 +1,27 @@
-//! The filter rule for resource holders: a task that borrows from waiting parents must leave memory and devices for
-//! their children. Rule M14 in `docs/internals/rules.md` has a worked example.
+//! Keeps waiting parents from taking all the memory or devices of a worker, which their children need to start (M14 in
+//! `docs/internals/rules.md`).
 //!
-//! A parent that waits for its children lends out its slot and its CPUs, but keeps its memory and devices. A **resource
-//! holder** is a task that asks for such resources, which it would keep while it waits. Its **peers** are the resource
-//! holders of the same depth. If the loans let in one parent after another, the parents would hold all the memory, and
-//! none of their children could start.
+//! Suppose that a worker has 4 CPUs and 8 GiB. Tasks A and B each ask for 4 CPUs and 4 GiB, and each will wait for a
+//! child of the same size. While A waits, it lends out its slot and its CPUs, but keeps its memory. If B started on the
+//! lent CPUs, A and B would hold all 8 GiB, and neither child could ever start.
 //!
-//! The master cannot know whether a task will wait, or what its children will ask for. So a resource holder that
-//! borrows a slot or CPUs must leave a [`Margin`] of each resource that both it and the waiting parents keep.
+//! A task that asks for memory or devices, like A and B, is a **resource holder**. The master cannot know whether it
+//! will wait, or what its children will ask for. So a resource holder that has to borrow a slot or CPUs must leave a
+//! [`Margin`] of each resource that both it and the waiting parents keep.
 //!
-//! The *filter* is the check whether a worker can take a task. It calls `with_margin`, and then looks for the returned
-//! amounts in place of the task's own. A task's *depth* is its nesting level: a child is one level deeper than its
-//! parent. An *earmark* sets free resources of a worker aside for a waiting task. While resource holders wait on a
-//! worker, its offer has a `keeper_room`: the slots and CPUs that resource holders can use without borrowing, the
-//! greatest depth of the waiting ones (`deepest`), and whether they are stalled.
+//! The margin depends on the task's *depth*: a child is one level deeper than its parent. A deeper task may be the
+//! child that a parent waits for, so it gets a small margin or none. B has the same depth as A, which makes them
+//! **peers**, and its margin is so large that it cannot start beside A.
+//!
+//! When the master checks whether a worker can take a task, it calls `with_margin`, and looks for the returned amounts
+//! in place of the task's own. The rule itself is in the function `margin`.
 //!
 //! # Invariants
 //!
 //! * The first resource holder that is deeper than all waiting ones needs no margin, so margins never block all
 //!   children.
-//! * An earmark collects the margin, too, so small resource holders cannot starve a large one.
+//! * When the master reserves resources for a waiting task, it includes the margin, so small resource holders cannot
+//!   starve a large one.
 //! * A margin only delays a task, because the waiting parents may depend on that task. If no resource holder has
 //!   started or finished for a long time, they are **stalled**, and one more starts without a margin. Children get that
 //!   chance first, because another parent could take their memory permanently.
@@ -58,9 +60,12 @@ enum Margin {
 }
 
 impl<'a> ResourceHolders<'a> {
+    /// Counts the resource holders among the attempts that `ledger` lists for the worker.
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &WorkerLedger) -> Self {
         let mut resource_holders =
             Self { offer, all: HolderUsage::default(), by_depth: BTreeMap::new(), is_stalled: false };
+        // The offer has a `keeper_room` only while resource holders wait on the worker. It is the worker's report of
+        // their capacity, their greatest depth, and any stall.
         if let Some(room) = offer.keeper_room {
             ledger.iter().filter(|it| it.takes_slot()).for_each(|it| resource_holders.take(&it.requirements));
             // The worker reports a stall with its number of resource holders. If the master counts another number, one
@@ -87,6 +92,7 @@ impl<'a> ResourceHolders<'a> {
     pub(in crate::master) fn with_margin<'n>(&self, requirements: &'n Requirements) -> Cow<'n, Requirements> {
         let Some(margin) = self.margin(requirements) else { return Cow::Borrowed(requirements) };
         let mut wider = requirements.clone();
+        // Only the resources that the waiting parents keep, and that the task asks for, get a margin.
         for (name, held) in self.offer.held_by_parents.kept().filter(|(name, _)| requirements.resources.get(name) > 0) {
             let (asked, offered) = (requirements.resources.get(name), self.offer.resources.get(name));
             let amount = match margin {
@@ -100,22 +106,29 @@ impl<'a> ResourceHolders<'a> {
 
     /// Returns the margin that a task must leave, or `None` if it needs none.
     fn margin(&self, requirements: &Requirements) -> Option<Margin> {
+        // The rule applies only while resource holders wait on the worker, and never at the greatest possible depth.
         let room = self
             .offer
             .keeper_room
             .filter(|_| requirements.depth != Depth::MAX && !is_on(Bug::LendsToResourceHolders))?;
-        // `own` is the capacity that resource holders can use without borrowing from a waiting parent.
-        let own = HolderUsage { slots: room.slots, cpus: room.cpus };
+        // The capacity that resource holders can use without borrowing from a waiting parent.
+        let capacity = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
-        // A task needs no margin if it borrows nothing, or is the first holder that is deeper than all waiting ones. It
-        // leaves enough for a child if it borrows only from other depths, or if it is deeper than all
-        // waiting holders. Otherwise it would borrow from its peers, and needs the whole resource. A stall waives
-        // `Margin::Child` immediately, and `Margin::All` only after it has lasted even longer (`is_overdue`).
-        if self.all.has_room_for(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
+
+        let borrows_nothing = self.all.has_room_for(requirements, capacity);
+        let borrows_nothing_from_peers = peers.has_room_for(requirements, capacity);
+        // `deepest` is the greatest depth of a waiting resource holder. Failure hooks have a special depth above all
+        // others, which `as_parent` turns into the top level. It leaves any other depth unchanged.
+        let is_first_deeper_task = peers.slots == 0 && requirements.depth > room.deepest;
+        let is_deeper = requirements.depth.as_parent() > room.deepest;
+
+        if borrows_nothing || is_first_deeper_task {
             None
-        } else if peers.has_room_for(requirements, own) || requirements.depth.as_parent() > room.deepest {
+        } else if borrows_nothing_from_peers || is_deeper {
+            // Any stall waives this margin.
             (!self.is_stalled).then_some(Margin::Child)
         } else if self.is_stalled && room.is_overdue {
+            // The task would borrow from its peers. That is allowed only after the stall has lasted even longer.
             None
         } else {
             Some(Margin::All)

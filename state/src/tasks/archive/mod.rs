@@ -92,18 +92,22 @@ impl Archive {
     }
 }
 
+// Counts the archive's memory against the quotas of prefixes.
 impl Charged for Archive {
+    /// Computes the usage of each of these prefixes, which are the ones that have a quota.
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         self.keys.rows.count_prefixes(prefixes);
         self.catalog.count_prefixes(prefixes);
+        // Forget the leftovers of prefixes that have lost their quota. `get` returns the prefix that covers a name,
+        // which may be a shorter one, so the result is compared.
         let has_quota = |prefix: &str| prefixes.get(prefix).is_some_and(|(found, _)| found == prefix);
         for prefix in Vec::from_iter(self.leftovers.keys().filter(|prefix| !has_quota(prefix)).cloned()) {
             self.leftovers.remove(&prefix);
         }
     }
 
-    /// Returns the memory that the archive takes for a prefix. The frames of a bundle do not count, because they soon
-    /// leave memory.
+    /// Returns the memory that the archive takes for the prefix at this index among the prefixes with a quota. The
+    /// frames of a bundle do not count, because they soon leave memory.
     fn taken_by(&self, index: usize) -> u64 {
         self.keys.rows.taken_by(index) + self.catalog.memory_by_prefix.at(index)
     }
@@ -122,6 +126,7 @@ impl Tasks {
     pub(crate) fn change_archive(&mut self, command: ArchiveCommand) {
         match command {
             ArchiveCommand::Configure(settings) => self.archive.catalog.edit_head(|head| head.settings = settings),
+            // A quorum has the files of the bundles up to this serial number, so their frames can leave memory.
             ArchiveCommand::Stored { through } => self.archive.catalog.release(through),
         }
     }
@@ -141,10 +146,12 @@ impl State {
         // The index lists the tasks of a bundle as runs of consecutive ids.
         let listed = self.catalog().runs_of(bundle).into_iter().flat_map(index::Run::ids);
         let removed = BTreeSet::from_iter(listed.filter(|task| !kept.contains(task)));
+        // `remove_unpinned` skips the tasks that others depend on, and returns the number that it has removed.
         removed.len() as u64 - self.tasks.remove_unpinned(removed)
     }
 
     pub(crate) fn archive_stats(&self) -> ArchiveStats {
+        // From version 11 on, this reports the size of the dead tasks that are retained for a replay.
         let dead_task_bytes = if self.version >= Version::V11 { self.tasks.retained_bytes() } else { 0 };
         ArchiveStats { memory_bytes: self.tasks.archive.bytes(), dead_task_bytes, ..self.catalog().stats(self.time) }
     }

@@ -34,6 +34,10 @@ impl OfferArgs {
         amounts.extend(self.cpus.map(|count| ("cpus".to_owned(), count)));
         amounts.extend(self.memory.map(|bytes| ("memory".to_owned(), bytes)));
         amounts.retain(|_, amount| *amount > 0);
+
+        // `--gpus` without `--gpu-ids` chooses among the GPUs to which this process is restricted by its environment,
+        // for example by `CUDA_VISIBLE_DEVICES`. Otherwise, `choose` takes the first `--gpus` of the given ids, or all
+        // of them without a count. If no ids are given, it numbers the GPUs from 0.
         let inherited = gpus::inherited().filter(|_| self.gpus.is_some() && self.gpu_ids.is_empty());
         let ids = match inherited {
             Some(ids) => gpus::choose_inherited(self.gpus, ids),

@@ -1,18 +1,20 @@
 """The shapes of lists, tuples, sets and dictionaries.
 
-A *shape* is a parsed annotation that restores the types of a decoded value, and records its findings in ``Notes``: see
-:mod:`.base`. For example, JSON turns a tuple into a list, and the shape of ``tuple[int, ...]`` turns it back.
+Suppose that a task's parameter is annotated as ``dict[int, tuple[int, ...]]``. JSON turns ``{1: (2, 3)}`` into
+``{"1": [2, 3]}``. A *shape* is a parsed annotation, and its method ``restore`` turns the decoded value back. Here, a
+``Dictionary`` restores the key, and passes the list to a ``Homogeneous``, which builds the tuple. Read
+``Container.restore`` first, and then ``_restore`` in each subclass.
 
-The sender runs ``restore``, too (``notes.is_sending``), to learn what the receiver would get. The notes have:
+The sender runs ``restore``, too (``notes.is_sending``), to learn what the receiver would get. Both sides record their
+findings about the *parts* of the value, that is, the value and everything nested in it, in a ``Notes`` object:
 
 * ``distance``: the number of parts that lack exactly the annotated type. A union chooses its closest member.
 * ``misfit``: the first part that does not fit at all. ``notes.reject`` records it, and returns the value unchanged.
 * ``loss``: the first part whose type the receiver could not restore. ``loss_in`` looks for such a part.
-* ``converts``: false if plain JSON must not become a set or an instance of a class.
 
-``notes.fresh()`` returns empty notes for one part, and ``notes.add`` merges them back. ``shape.unchanged`` has the
-classes whose instances a shape would leave as they are, so that a container can skip them. ``stable`` gives a set an
-order that is the same in every process, and ``plain_type`` is like ``type``, but takes such a set for an ordinary one.
+To examine one part separately, a shape restores it with the empty ``notes.fresh()``, and may then merge the findings
+with ``notes.add``. ``shape.unchanged`` has the classes whose instances a shape would leave as they are, so that a
+container can skip them.
 """
 
 from __future__ import annotations
@@ -39,6 +41,7 @@ class Container(Shape):
         self._cls: Any = cls
 
     def restore(self, value: Any, notes: Notes) -> Any:
+        """Restore the parts of a JSON container. Any other value must already have the annotated class."""
         # A class with a decoder is encoded in its own way, even if it is a subclass of a JSON container.
         if isinstance(value, self._json_classes) and not decoder_of(type(value)):
             return self._restore(value, notes)
@@ -65,14 +68,19 @@ class Homogeneous(Container):
         return [self._item]
 
     def restore(self, value: Any, notes: Notes) -> Any:
+        # Only a set of the annotated class needs special care. `plain_type` is like `type`, but ignores the set
+        # subclasses that `stable` creates in `_build`.
         if plain_type(value) not in (set, frozenset) or not isinstance(value, self._cls):
             return super().restore(value, notes)
-        # A set travels with the types of its members. So the sender only notes whether they match the annotation, and
-        # the receiver converts them only if `converts_set_items` asks for it.
+
+        # A set is not sent as a plain JSON list, so its members keep their types. The sender therefore only notes
+        # whether they match the annotation, and the receiver converts them only if `converts_set_items` asks for it.
         if notes.is_sending:
             notes.has_mistyped_set_items |= not self._are_exact([*value], notes)
         if notes.is_sending or not notes.converts_set_items:
             return super().restore(value, notes)
+
+        # Convert the members, and build a new set only if any of them lacked the annotated type.
         items = _each(self._item, [*value], part_notes := notes.fresh())
         notes.add(part_notes)
         return self._build(plain_type(value), items) if part_notes.distance else value
@@ -88,6 +96,7 @@ class Homogeneous(Container):
 
     def _restore(self, value: Any, notes: Notes) -> Any:
         is_set = self._built in (set, frozenset)
+        # `converts` is false if plain JSON must not become a set or an instance of a class.
         if is_set and not notes.converts:
             return notes.reject(value, self.name)
         items = _each(self._item, value, notes)
@@ -98,6 +107,7 @@ class Homogeneous(Container):
         return items if type(items) is built else self._build(built, items)
 
     def _build(self, cls: type, items: Iterable[Any]) -> Any:
+        """Build a container. ``stable`` gives a set an order that is the same in every process."""
         try:
             return stable(cls(items))
         except TypeError:
@@ -118,6 +128,7 @@ class FixedTuple(Container):
 
     @property
     def own_classes(self) -> Sequence[type]:
+        """The class of a named tuple. A plain tuple has no class of its own."""
         return [] if self._cls is tuple else [self._cls]
 
     def _restore(self, value: Any, notes: Notes) -> Any:
@@ -127,7 +138,8 @@ class FixedTuple(Container):
         notes.distance += type(value) is not self._cls
         if self._cls is tuple:
             return tuple(items)
-        # The fields that the sender lacks get their defaults. A constructor of a subclass has run at the sender.
+        # This is a named tuple. The fields that the sender lacks get their defaults. `tuple.__new__` bypasses the
+        # constructor of a subclass, which has already run at the sender.
         items += [self._cls._field_defaults[name] for name in self._cls._fields[len(items) :]]
         return tuple.__new__(type(value) if isinstance(value, self._cls) else self._cls, items)
 
@@ -163,21 +175,29 @@ class Dictionary(Container):
 
     def _is_unchanged(self, value: dict[Any, Any]) -> bool:
         """Return true if all keys are plain strings, and no key or value needs to be restored."""
-        has_text_keys = str in self._key.unchanged and TEXT.issuperset(map(type, value))
-        return has_text_keys and self._item.unchanged.issuperset(map(type, value.values()))
+        return self._are_string_keys(value) and self._item.unchanged.issuperset(map(type, value.values()))
+
+    def _are_string_keys(self, keys: Collection[Any]) -> bool:
+        """Return true if the annotation leaves strings unchanged, and each key has exactly the type ``str``."""
+        return str in self._key.unchanged and TEXT.issuperset(map(type, keys))
 
     def _keys(self, keys: Collection[Any], notes: Notes) -> Iterable[Any]:
         """Return the restored keys, or the given ones unless all of them fit and remain distinct."""
+        # Without an annotation, nothing restores the keys. So the sender checks whether JSON would lose their types.
         if self._key is ANY:
             notes.loss = notes.loss or (loss_in(dict.fromkeys(keys)) if notes.is_sending else None)
             return keys
-        if str in self._key.unchanged and TEXT.issuperset(map(type, keys)):
+        if self._are_string_keys(keys):
             return keys
+
+        # Restore each key as the receiver would. Two keys, such as `1` and `"1"`, must not become the same key.
         part_notes = notes.fresh(is_sending=False)
         restored = [self._restore_key(key, part_notes) for key in keys]
         if not part_notes.misfit and len(set(restored)) < len(keys):
             part_notes.reject(keys, f"{self.name} with distinct keys")
-        # JSON has only string keys. With the union `int | str`, the key `1` would arrive as the string `"1"`.
+
+        # JSON has only string keys. With a union (`OneOf`) such as `int | str`, the key `1` would arrive as the string
+        # `"1"`. The sender tries this round trip, and if a key changes its type, the types must be sent along.
         if notes.is_sending and not part_notes.misfit and isinstance(self._key, OneOf):
             received = (self._restore_key(key_text(key), part_notes.fresh()) for key in keys)
             part_notes.needs_type_tags = any(type(it) is not type(key) for it, key in zip(received, restored))
@@ -186,6 +206,7 @@ class Dictionary(Container):
 
     def _restore_key(self, key: Any, notes: Notes) -> Any:
         """Restore one key. JSON turns the key ``1`` into ``"1"``, so both readings of such a string are tried."""
+        # A misfit is *doubtful* if the key may have fitted before it became JSON.
         is_doubtful = False
         for candidate in _key_candidates(key):
             with suppress(ValueError):
@@ -213,6 +234,7 @@ class TypedDictionary(Container):
 
     def _restore(self, value: Any, notes: Notes) -> Any:
         notes.distance += _KEY_DISTANCE * (len(self._required - value.keys()) + len(value.keys() - self._fields.keys()))
+        # If it is sent as a JSON object, check whether its keys would lose their types.
         if notes.is_sending and is_plain_object(value):
             notes.loss = notes.loss or loss_in(dict.fromkeys(value))
         return {key: self._fields.get(key, ANY).restore(item, notes) for key, item in value.items()}

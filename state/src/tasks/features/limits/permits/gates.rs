@@ -11,6 +11,9 @@
 //! return, and its position among the tasks with its `one_per` key. So one step removes a whole group from the lines,
 //! and one step brings it back.
 //!
+//! `Gates` has the indexes, and the methods of `Permits` below it make the decisions. A waiting task arrives in
+//! `set_at_gate`, `set_room` receives the job's capacity, and `park_or_unpark` moves groups out and back in.
+//!
 //! # Invariants
 //!
 //! * Every index is derived from the tasks, and from the number of members that each job may still start.
@@ -31,12 +34,14 @@ use crate::types::{JobId, TaskId};
 /// The members of jobs that name limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Gates {
-    /// The number of further members that may start, for the jobs that limit it.
+    /// The number of further members that may start, for the jobs that limit it. Admitted members have not started, so
+    /// `free_slots` subtracts them.
     room: OrdMap<JobId, i64>,
-    /// The waiting members that have passed the previous filter, the module `lanes`, by group.
+    /// The waiting members, by group. Among members that need the same workers, the module `lanes` passes on only the
+    /// first, so the others are not here.
     groups: OrdSet<(GateKey, LinePosition)>,
-    /// The members that have been admitted and wait for a worker, with or without their permits (see `standby`). No set
-    /// is empty.
+    /// The members that have been admitted and wait for a worker. This includes members on *standby*, which have found
+    /// no worker and leave their permits to other tasks meanwhile. No set is empty.
     admitted: OrdMap<JobId, OrdSet<LinePosition>>,
     /// The parked members, by job.
     parked: OrdSet<(JobId, LinePosition)>,
@@ -55,19 +60,19 @@ impl Gates {
         !self.over_limit.is_empty() || !self.may_unpark.is_empty()
     }
 
-    /// Returns an admitted member that its job cannot start.
+    /// Returns the last admitted member of a job that cannot start all of them. The caller takes its permits back.
     pub(super) fn surplus_member(&self) -> Option<TaskId> {
         Some(self.admitted.get(self.over_limit.get_min()?)?.get_max()?.task)
     }
 
-    /// Adds a member to the index of its stage if `is_new` is true, and removes it otherwise.
-    pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
+    /// Adds a member to the index of its stage if `is_present` is true, and removes it otherwise.
+    pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_present: bool) {
         let Some(job) = task.job else { return };
         match stage {
-            PermitStage::Parked => set_membership(&mut self.parked, &(job, task.position(id)), is_new),
+            PermitStage::Parked => set_membership(&mut self.parked, &(job, task.position(id)), is_present),
             PermitStage::Admitted | PermitStage::Standby => {
                 let admitted = self.admitted.entry(job).or_default();
-                set_membership(admitted, &task.position(id), is_new);
+                set_membership(admitted, &task.position(id), is_present);
                 if admitted.is_empty() {
                     self.admitted.remove(&job);
                 }
@@ -116,6 +121,7 @@ impl Permits {
         let Some(group) = self.group_of(position) else {
             return if is_waiting { self.join_lines(position) } else { self.leave_lines(position) };
         };
+        // If the group gets another first task, that task replaces the previous one in the lines.
         let before = self.gates.first_of(&group);
         set_membership(&mut self.gates.groups, &(group.clone(), position), is_waiting);
         let after = self.gates.first_of(&group);
@@ -125,8 +131,8 @@ impl Permits {
         }
     }
 
-    /// Parks the next ready task if its job is full. If no task is ready, returns a parked task to the lines. Returns
-    /// false if it does neither.
+    /// Parks the next ready task if its job is full. If no task is ready, moves a parked task back into the lines.
+    /// Returns false if it does neither.
     pub(super) fn park_or_unpark(&mut self) -> bool {
         let Some(&position) = self.ready.get_min() else { return self.unpark_next() };
         let is_full = self.tasks[&position.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
@@ -137,6 +143,7 @@ impl Permits {
         is_full
     }
 
+    /// Ends the parking of one member whose job may start it. Returns false if there is none.
     fn unpark_next(&mut self) -> bool {
         let Some(position) = self.gates.may_unpark.get_min().and_then(|job| self.gates.first_parked(*job)) else {
             return false;
