@@ -5,11 +5,13 @@
 //! notices the problem earlier than the others, and transfers its leadership while it still can (E8 in
 //! `docs/internals/rules.md`).
 //!
-//! It measures three signs as durations. The worst one counts.
+//! It measures three *signs* of slowness (`Symptom` in the code) as durations, and the worst one counts. Start reading
+//! at `check_health`.
 //!
-//! * Disk: the age of the oldest batch that is not durable, minus four election timeouts. The leader's disk delays no
-//!   write while a quorum of other disks works, and a disk that is slow for all nodes is no reason for another leader.
-//! * Links: the age of the latest message that a quorum has answered, minus one heartbeat interval.
+//! * Disk: the age of the oldest write that is not durable (`pending_for`), minus four election timeouts. This
+//!   allowance is large for two reasons: the leader's disk delays no commit while a quorum of other disks works, and
+//!   another leader would not help if the disks of all nodes are slow.
+//! * Links: the age of the latest message that a quorum has answered (`quorum_contact`), minus one heartbeat interval.
 //! * Event loop: the delay of the node's own timer.
 //!
 //! # Invariants
@@ -94,10 +96,13 @@ impl Consensus {
         let timer = self.health.recent_lag(self.now, &profile);
         let signs = [(disk, Symptom::Disk), (links, Symptom::Links), (timer, Symptom::Timer)];
         let (worst, symptom) = signs.into_iter().max_by_key(|(span, _)| *span).expect("there are three");
+        // `may_hand_over` is false while an earlier transfer is unfinished.
         if !self.health.judge(self.now, worst, &profile) || !self.may_hand_over() {
             return;
         }
 
+        // Three positions in the leader's log: its end, the end of the part on its own disk, and the last committed
+        // entry. A follower's `matched` is the end of the part that is on that follower's disk.
         let (last, durable, commit) = (self.log.last().index, self.log.durable(), self.commit.index);
         // An election takes three disk syncs, during which no session is renewed. So the leader starts one only if the
         // other disks are fast, or if its own disk has hung for so long that it must give up its role anyway.

@@ -1,6 +1,8 @@
 //! The spreading of singletons over the nodes that offer them.
 //!
-//! A node calls `singleton_to_yield` with the current holders and queues of the singletons that it offers.
+//! A node calls `singleton_to_yield` with the current holders and queues of the singletons that it offers. Suppose that
+//! node A runs three singletons and node B none. A then gives one up, and keeps the other two, because moving a second
+//! one would only reverse the imbalance.
 //!
 //! The state gives a singleton to the member that has waited longest, so the first node of a cluster gets them all. A
 //! node that runs too many gives one up, and joins its queue again at the end. This is only a preference: the state
@@ -14,22 +16,27 @@ use crate::state::{ShardMember, ShardSet};
 /// whose next candidate runs the fewest. Nothing is given up while a singleton is moving.
 #[must_use]
 pub fn singleton_to_yield(node: &str, singletons: &[ShardSet]) -> Option<usize> {
-    // A singleton is a set with one shard, number 0. The `value` of a member is the name of its node.
+    // A singleton is a set with one shard, number 0. The `value` of a member is the name of its node. A singleton
+    // without a holder, or with a revoked grant, is moving, and the `?` then returns `None`.
     let holders: Vec<&ShardMember> = singletons
         .iter()
         .map(|set| set.holder(0).filter(|(_, grant)| !grant.is_revoked).map(|(holder, _)| holder))
         .collect::<Option<_>>()?;
     let load = |node: &str| holders.iter().filter(|holder| *holder.value == *node).count();
-    let choices = singletons.iter().zip(&holders).enumerate().filter(|(_, (_, holder))| *holder.value == *node);
-    let choices = choices.filter_map(|(index, (set, holder))| {
+
+    // For each singleton of this node that is worth moving, find the load of the node that would get it.
+    let held_here = singletons.iter().zip(&holders).enumerate().filter(|(_, (_, holder))| *holder.value == *node);
+    let choices = held_here.filter_map(|(index, (set, holder))| {
+        // A candidate is another member that is not leaving, and has joined with the same version as the holder.
         let is_candidate = |member: &&ShardMember| {
             member.session != holder.session && !member.is_draining && member.version == holder.version
         };
         let mut loads = set.members.iter().filter(is_candidate).map(|member| load(&member.value));
         // The first candidate in the queue would get the singleton. It must run fewer singletons than this node. The
         // candidate that runs two fewer may be further back, and can then get the singleton in a later move.
-        let next = loads.clone().next()?;
-        (next < load(node) && loads.any(|other| other + 2 <= load(node))).then_some((next, index))
+        let next_load = loads.clone().next()?;
+        let is_worth_moving = next_load < load(node) && loads.any(|other| other + 2 <= load(node));
+        is_worth_moving.then_some((next_load, index))
     });
     choices.min().map(|(_, index)| index)
 }

@@ -52,16 +52,20 @@ impl Numbering {
         Epoch(self.first(last, EPOCHS_PER_MS, last.saturating_add(EPOCH_LEAP)))
     }
 
-    /// Returns the number that the clock gives, if it is above `last`. Otherwise it returns `last` with a margin, which
-    /// grows with the age of the data, so that each successor of one backup is still above the previous one.
-    /// `per_ms` is the count of numbers per millisecond, and `leap` is the base if the clock is far behind `last`.
+    /// Returns the successor's first number. `last` is the last number in the data, `per_ms` is the count of numbers
+    /// per millisecond, and `leap` is the number to jump to if the clock is far behind `last`.
+    ///
+    /// Normally the clock gives a number above `last`, and that is the result. Otherwise the result is based on `last`,
+    /// which is the same each time that one backup is restored. So the age of the data is added: a restore on Tuesday
+    /// then begins a day's worth of numbers above a restore on Monday.
     fn first(self, last: u64, per_ms: u64, leap: u64) -> u64 {
         let by_clock = self.now_ms * per_ms;
         let least = match last.checked_sub(by_clock) {
             None => return by_clock,
-            // `last` is ahead of the clock by no more than the accepted skew. So the lost cluster began at most
-            // `SKEW_MS` ago, on a machine whose clock was ahead. In that time it has used less than a tenth of the
-            // numbers that the clock provides, so this margin is enough.
+            // `last` is ahead of the clock by no more than the accepted skew, so the lost cluster took its first number
+            // from a clock that was ahead. This clock has not caught up with it, so that was at most `SKEW_MS` ago. A
+            // cluster uses less than a tenth of the numbers that the clock provides in the same time, so this margin
+            // covers all that it may have used after `last`.
             Some(lead) if lead <= SKEW_MS * per_ms => last + SKEW_MS * per_ms / 10,
             Some(_) => leap,
         };

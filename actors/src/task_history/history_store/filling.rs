@@ -4,8 +4,11 @@
 //! finished in that hour. It sends the gap to another node, whose store returns the newest part as an excerpt
 //! (`fetch`). It stores the excerpt as a segment (`fill`), and repeats this with the rest of the gap.
 //!
-//! A *segment* is one file of the history, and a *series* has the segments of one class of tasks. Finished tasks have
-//! serial numbers. A segment or a gap covers those after `after`, up to and including `last`.
+//! Tasks are divided into three classes: common tasks, dead tasks and runs of schedules. A *series* holds the history
+//! of one class, in files called *segments*, and new tasks go to its `open` segment. A `Segment` value, also called the
+//! *head*, only describes such a file. Its `whole` returns the encoded tasks in the file's `records` if all are intact.
+//!
+//! Finished tasks have serial numbers. A segment or a gap covers those after `after`, up to and including `last`.
 //!
 //! # Invariants
 //!
@@ -22,12 +25,14 @@ use crate::task_history::segment::Segment;
 use crate::task_history::{Excerpt, HistoryReply, Wanted, frames};
 
 impl HistoryStore {
-    /// Returns the gaps that are worth filling, the most valuable first.
+    /// Returns the gaps that are worth filling, the most valuable first: runs of schedules, then dead tasks, then
+    /// common tasks, and within a class the newest gap first.
     pub(in crate::task_history) fn wanted(&self) -> Vec<Wanted> {
         // A reply may have twice the size of a segment, because a full segment exceeds that size by one record, and
         // should not be split. Gaps below a series' `floor` are skipped: its limits of age and size have removed those
         // tasks.
         let (bytes, mut wanted) = (2 * self.segment_max, Vec::new());
+        // Nothing is wanted until the files are known to belong to this node's cluster (`has_joined`).
         for series in self.series.iter().rev().filter(|_| self.has_joined) {
             for gap in series.gaps().take_while(|gap| gap.last.serial > series.floor.serial) {
                 wanted.push(Wanted { class: series.class, after: gap.after.max(series.floor), last: gap.last, bytes });
@@ -46,6 +51,8 @@ impl HistoryStore {
             // repeated.
             let newest = series.segments().copied().rfind(|it| clip(*it).after.serial < clip(*it).last.serial);
             let Some(segment) = newest else {
+                // This node lacks these tasks, too. If it has a gap at the end of the wanted range, it reports the
+                // cause.
                 let own_gap =
                     series.gaps().find(|gap| (gap.after.serial + 1..=gap.last.serial).contains(&wanted.last.serial));
                 return Ok(HistoryReply::Missing(own_gap.map(|gap| gap.cause)));
@@ -53,6 +60,7 @@ impl HistoryStore {
             if let Ok(records) = series.records(&segment)
                 && let Some(bodies) = segment.whole(&records)
             {
+                // The open segment is sent as if it were closed now, so that an empty one has an age, too.
                 let head = clip(if segment == series.open { segment.closed_at(self.now) } else { segment });
                 let excerpt = Excerpt::newest(head, &bodies, wanted.bytes.min(REPLY_MAX) as usize, &self.erased);
                 return Ok(HistoryReply::Excerpt(Box::new(excerpt)));
@@ -70,11 +78,13 @@ impl HistoryStore {
         match reply {
             HistoryReply::Excerpt(excerpt) => {
                 let Excerpt { head, records } = *excerpt;
+                // The excerpt must lie within the gap, cover at least one serial number, and be intact.
                 let is_in_gap = [gap.after.serial, head.after.serial, head.last.serial, gap.last.serial].is_sorted();
                 if !is_in_gap || head.after.serial == head.last.serial || head.whole(&records).is_none() {
                     return Err(io::Error::other("another node has sent an invalid excerpt"));
                 }
                 series.insert(gap, Excerpt::new(head, frames::bodies(&records), &self.erased))?;
+                // Apply the limits of age and size, which may remove the excerpt again.
                 self.trim()
             }
             // The other node lacks these tasks, too. This node only knows that they finished before its history began

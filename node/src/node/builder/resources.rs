@@ -43,17 +43,26 @@ impl Builder {
     pub(super) fn offered_resources(&self) -> Result<(Resources, Vec<String>), Diagnostic> {
         let config_error = |why: String| Diagnostic::new(Code::Config, why);
         parse::resource_names(self.resources.keys()).map_err(config_error)?;
+
+        // Start with the machine's amounts, and let the settings override them. A node without slots runs no tasks, so
+        // it detects nothing.
         let detects = self.slots > 0 && !self.has_too_many_labels_to_detect();
         let mut resources = if detects { detected() } else { Resources::default() };
         self.resources.iter().for_each(|(name, amount)| resources.set(name, *amount));
+
+        // Choose the ids of the GPUs. `choose` takes the first `gpu_count` of the ids, or all if no count is set.
+        // `inherited` returns the ids in `CUDA_VISIBLE_DEVICES`, if that variable is set.
         let gpu_count = self.resources.get("gpus").copied();
-        // The ids come from the settings, or else from `CUDA_VISIBLE_DEVICES` (inherited), or else are counted from 0.
         let ids = match (self.gpu_ids.clone(), gpus::inherited().filter(|_| detects || gpu_count.is_some())) {
+            // Ids in the settings come first.
             (Some(ids), _) => gpus::choose(gpu_count, ids),
+            // If the detection is known to find every GPU, leave out the inherited ids that the machine lacks.
             (None, Some(ids)) if gpu_count.is_none() && platform::system().counts_all_gpus() => {
                 Ok(existing_gpu_ids(ids, resources.gpus))
             }
+            // This is like `choose`, but an empty variable hides all GPUs, so a count above zero is then an error.
             (None, Some(ids)) => gpus::choose_inherited(gpu_count, ids),
+            // Without any ids, `choose` numbers the GPUs from 0.
             (None, None) => gpus::choose(Some(resources.gpus), Vec::new()),
         };
         let ids = ids.map_err(config_error)?;

@@ -4,6 +4,16 @@
 //! Besides the *whole log* of a task, a node may have a separate file with the last part of a failed attempt's log.
 //! That file also stays while the history lists its task, because the voters may retain their history for longer than
 //! this node.
+//!
+//! `LogExpiry` performs no I/O. Each call returns what should happen `Next`: after `Ask`, the response to that request
+//! is passed to `resume`; `Resume` calls `resume` again without a request; and after `Sleep`, `begin` is called again.
+//! The requests come in this order:
+//!
+//! 1. `ListOldLogs` lists the old logs on this node, once.
+//! 2. `ReadRecords` finds out which tasks of the next page still have a record. Their logs stay.
+//! 3. `DeleteWholeLogs` deletes the whole logs of the other tasks.
+//! 4. For each of those tasks that has logs of failed attempts, `IsInHistory` decides whether these are deleted, too.
+//! 5. After a pause, the next page begins at step 2.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -31,6 +41,7 @@ pub(in crate::files) struct LogExpiry {
 #[derive(Default)]
 struct OldTaskLogs {
     has_whole_log: bool,
+    /// The logs of its failed attempts.
     failed: Vec<FileId>,
 }
 
@@ -56,6 +67,8 @@ impl Procedure for LogExpiry {
                 self.begin(cx)
             }
             Response::Records(records) => {
+                // Only the logs that stay lengthen the pause. So retained tasks cause few reads at the master, while
+                // expired logs are deleted quickly.
                 self.pause = PAUSE_PER_KEPT * records.tasks.len() as u32;
                 self.page.retain(|task, _| !records.tasks.contains_key(task));
                 let whole = self.page.iter().filter(|(_, logs)| logs.has_whole_log).map(|(task, _)| *task).collect();

@@ -27,6 +27,7 @@ use crate::{Answer, Refused, State};
 pub(in crate::tasks) struct ErasedTasks {
     /// In the order of their erasure, numbered from zero.
     ranges: Table<IdRange>,
+    /// The same ids, for looking one up.
     set: TaskSet,
 }
 
@@ -35,29 +36,33 @@ pub(in crate::tasks) struct ErasedTasks {
 struct IdRange(TaskId, TaskId);
 
 impl Tasks {
-    /// Erases the tasks in the list that have finished and are not needed. It is never refused for the quota, so a full
-    /// cluster can erase.
+    /// Erases the finished tasks in the list whose records may be removed. The answer counts them, and lists the tasks
+    /// that were kept. Ids that no task has had are ignored. The quota is not checked, so a full cluster can erase.
     pub(crate) fn erase(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let used = TaskId(1)..=self.records.last_id();
         // Uploads take their ids from the same counter as tasks.
         let is_task = |id: &TaskId| used.contains(id) && !self.uploads.has(*id);
         let known: BTreeSet<TaskId> = tasks.iter().copied().filter(is_task).collect();
-        // First remove the archived tasks, except those on which another task depends.
+
+        // First remove the archived tasks, except those on which another task depends (the *pinned* ones).
         self.remove_unpinned(known.iter().copied().filter(|id| !self.awaits_undo(*id)).collect());
-        // The test of `partition` has a side effect: it removes the record of each finished task that may go. A task
-        // without a record counts as erased, unless it is still in the archive.
+
+        // Then remove the records in memory. A task counts as erased if nothing of it is left afterwards.
         let (erased, kept): (Vec<_>, Vec<_>) = known.into_iter().partition(|&id| {
-            !self.is_archived(id)
-                && !self.awaits_undo(id)
-                && self.stage(id).is_none_or(|stage| stage.is_final() && self.remove(id, Removal::Erase).is_some())
+            if self.is_archived(id) || self.awaits_undo(id) {
+                return false;
+            }
+            // A task without a stage has no record any more. `remove` returns `None` if the record must stay.
+            self.stage(id).is_none_or(|stage| stage.is_final() && self.remove(id, Removal::Erase).is_some())
         });
         let answer = Erased { kept, ..Erased::new(erased.len() as u64) };
         self.erased.push_all(&erased);
         Ok(Answer::Erased(Box::new(answer)))
     }
 
-    /// Returns true if an attempt of a task is being undone. Its undo tasks have its data, and are erased after it.
+    /// Returns true if an attempt of a task is being undone. Such a task is not erased yet, because its undo task
+    /// has its data. Before cluster version 10, this does not delay the erasure.
     fn awaits_undo(&self, id: TaskId) -> bool {
         self.version >= Version::V10 && self.undo.task_of(id).is_some()
     }
@@ -132,6 +137,7 @@ impl Row for IdRange {
     const TAG: Tag = Tag::Erased;
 
     fn weight(&self, _: &u64) -> u64 {
+        // The size that a range counts for in the quota. The constant is shared with a task's dependencies.
         NEED_BYTES
     }
 }

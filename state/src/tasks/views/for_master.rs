@@ -3,6 +3,9 @@
 //! The master works on a copy of the unfinished tasks, which these methods of `Tasks` provide in three groups: the
 //! *waiting* tasks have had no attempt, the *returned* tasks are pending again after an attempt, and the *assigned*
 //! tasks are granted to a worker. The first two groups can be very large, so their copies share memory with the state.
+//!
+//! `self.runners` records which external worker has run each attempt. The master gets it as a part of a task's
+//! history of failures.
 
 use imbl::OrdMap;
 
@@ -12,13 +15,17 @@ use crate::types::{SessionId, TaskId};
 use crate::{LiveTask, ReturnedTasks, WaitingTasks};
 
 impl Tasks {
-    /// Returns the tasks that wait for their first attempt. The copy is cheap.
+    /// Returns the tasks that wait for their first attempt, with the facts that decide which of them may start. The
+    /// copy is cheap.
     pub(crate) fn waiting(&self) -> WaitingTasks {
         self.queues
             .waiting()
             .clone()
+            // The number of further members that each job may start.
             .with_jobs(self.jobs.room())
+            // The deadlines of the tasks, and the limits whose permits they need.
             .with_plans(&self.plans, &self.permits)
+            // The tasks that are left out of the queues for permits, because their requirements are blocked.
             .with_blocked(&self.permits, &self.records)
             .with_version(self.version)
     }

@@ -6,6 +6,8 @@
 //!
 //! The *host* is the node that runs the actor. `life` is the state that this instance shares with its host, such as
 //! whether it has started or failed.
+//!
+//! The `Actor` implementation at the end of this file passes every callback through `run_guarded`, which has the check.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -35,13 +37,14 @@ pub(in crate::actors) struct GuardedActor<A> {
     life: Arc<ActorLifecycle>,
 }
 
-/// Calls the application's closure, and returns its actor under a guard.
+/// Calls the application's closure, and returns its actor in the wrapper, with the actor's arguments.
 pub(in crate::actors) fn make<A: Actor>(
     make: &Make<A>,
     member: &HostSession,
     cx: ActorCx,
     life: Arc<ActorLifecycle>,
 ) -> Result<(GuardedActor<A>, A::Arguments), String> {
+    // Calls through the context's client count as nested in the call that this instance is handling.
     let cx = cx.with_depth(life.depth.clone());
     let (actor, arguments) = catch_unwind(AssertUnwindSafe(|| make(cx.clone())))
         .map_err(|panic| format!("its closure panicked: {}", actors::panic_message(&*panic)))?;
@@ -57,7 +60,7 @@ impl<A> GuardedActor<A> {
         myself: ActorCell,
         callback: impl Future<Output = GuardedOutcome<T>>,
     ) -> GuardedOutcome<T> {
-        // The actor's children are killed if the callback fails or is dropped. Success disarms the guard.
+        // The actor's children are killed if the callback fails or is dropped. After a success, they stay.
         let mut children = KillDescendantsOnDrop(Some(myself));
         let is_post_stop = false;
         self.run_guarded(is_post_stop, callback).await.inspect(|_| children.0 = None)
@@ -65,8 +68,8 @@ impl<A> GuardedActor<A> {
 
     /// Runs a callback while the session is valid.
     ///
-    /// While the whole cluster shuts down, no session is renewed, but no successor can start either until the other voters
-    /// return. A callback that has begun may then finish, and `post_stop` may begin.
+    /// While the whole cluster shuts down, no session is renewed, but no successor can start either until the other
+    /// voters return. A callback that has begun may then finish, and `post_stop` may begin.
     async fn run_guarded<T>(
         &self,
         is_post_stop: bool,
@@ -78,18 +81,27 @@ impl<A> GuardedActor<A> {
         let HostSession { kind, session, .. } = &self.member;
         // The lock is held during the callback, so a reader of the failure waits until the callback has ended.
         let mut failure = self.life.failure.lock().await;
-        // The check returns the time for which the session remains valid. An exempt callback gets one second at a time.
+
+        // The check returns the time until the next check is due. An exempt callback gets one second at a time.
         let check = || {
-            let validity = session.check_validity(false).inspect(|_| has_begun.store(true, Ordering::Relaxed));
+            // Only the session matters here, not a claim that could end before it.
+            let has_claim_ended = false;
+            let validity =
+                session.check_validity(has_claim_ended).inspect(|_| has_begun.store(true, Ordering::Relaxed));
             validity.or_else(|lost| if is_exempt() { Ok(Duration::from_secs(1)) } else { Err(lost) })
         };
         let lost = || async {
             let why = session.lost().await;
             if is_exempt() { std::future::pending().await } else { why }
         };
+
+        // The task-local `CURRENT` tells the code in the callback which instance it belongs to.
         let callback = CURRENT.scope(self.life.clone(), AssertUnwindSafe(callback).catch_unwind());
         // `run_under` calls `check` before each poll of the callback, and gives up if that fails or `lost` resolves.
-        let caught = run_under(session.pauses(), check, lost, callback).await.inspect_err(|_| self.life.close(true))?;
+        // The instance then takes no more messages. `pauses` are the freezes that a test cluster simulates.
+        let caught = run_under(session.pauses(), check, lost, callback).await.inspect_err(|_| self.close_intake())?;
+
+        // The callback has ended. A panic counts as an error, and an error ends the instance.
         let outcome =
             caught.unwrap_or_else(|panic| Err(format!("it panicked: {}", actors::panic_message(&*panic)).into()));
         outcome.inspect_err(|why| {
@@ -102,9 +114,16 @@ impl<A> GuardedActor<A> {
         })
     }
 
+    /// Notes that the instance takes no more messages.
+    fn close_intake(&self) {
+        // ractor has not dropped the mailbox yet, because this is only called from a callback.
+        let has_mailbox = true;
+        self.life.close(has_mailbox);
+    }
+
     /// Notes that the instance takes no more messages. For a singleton, also tells the host that it is ending.
     fn end(&self) {
-        self.life.close(true);
+        self.close_intake();
         if self.member.kind.purpose == SetPurpose::Singleton {
             self.life.ending.notify_one();
             self.member.tell(HostInput::Ending(self.cx.fence()));
@@ -112,8 +131,8 @@ impl<A> GuardedActor<A> {
     }
 }
 
-/// Each callback is called inside an `async` block, and so only under the guard, because a callback may do work before
-/// it returns its future.
+/// Each callback is called inside an `async` block, and so only after the check of the session, because a callback may
+/// do work before it returns its future.
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<A: Actor> Actor for GuardedActor<A> {
     type Msg = A::Msg;
@@ -133,7 +152,8 @@ impl<A: Actor> Actor for GuardedActor<A> {
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> GuardedOutcome<()> {
         let _children = KillDescendantsOnDrop(Some(myself.get_cell()));
         self.end();
-        self.run_guarded(true, async { self.actor.post_stop(myself, state).await }).await?;
+        let is_post_stop = true;
+        self.run_guarded(is_post_stop, async { self.actor.post_stop(myself, state).await }).await?;
         self.life.has_stopped_in_order.store(true, Ordering::Release);
         Ok(())
     }
@@ -141,6 +161,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
     async fn handle(&self, myself: ActorRef<A::Msg>, message: A::Msg, state: &mut A::State) -> GuardedOutcome<()> {
         let cell = myself.get_cell();
         let handle = async {
+            // This lets the host find out whether the actor has begun to handle the message that it was given.
             self.life.on_handler();
             self.actor.handle(myself, message, state).await
         };

@@ -1,6 +1,11 @@
 //! The route that shows the resources that a job asks for, and the CPU time and the peak memory of its commands.
 //!
 //! A large job is sampled: its tasks (its *members*) are divided into equal parts, and one page of each part is read.
+//! A *command* is a task that runs a program, and reports its usage in its output. Other tasks have no such figures.
+//!
+//! `job.answer` awaits a call to the cluster, and adds the job's name to its error. `client.describe` reads the
+//! definitions of tasks, which contain the requested resources. In the response, `is_sample` is true if some members
+//! that are done or have failed were not read.
 //!
 //! # Invariants
 //!
@@ -32,9 +37,10 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
     let mut usage = JobUsage::default();
     let has_commands = view.kinds.contains(exec::KIND);
     let client = state.client(&headers);
+
+    // Without commands, only the requested resources and exceeded limits can be found. The tasks of a job are usually
+    // alike, so if the first ones request no resources, there is nothing to report.
     if !has_commands {
-        // Without commands, only the requested resources and exceeded limits can be found. The tasks of a job are
-        // usually alike, so the first ones show if any request resources.
         let mut first = UsageSample::default();
         let mut range = MemberRange::new(1, PART_SAMPLE as u32, MemberFilter::All);
         range.with_outputs = false;
@@ -46,17 +52,22 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
             return Ok(usage);
         }
     }
+
+    // Read pages from all parts of the job.
     let (mut sample, mut failures) = (UsageSample::default(), UsageSample::default());
     for mut range in sampled_ranges(&view.counts) {
         range.with_outputs = has_commands;
         sample.read(&job, range).await?;
     }
     usage.is_sample = sample.ended < view.counts.done + view.counts.failed;
+
     // A sample would miss the few commands that have run out of memory, so the dead tasks are read in addition. That is
     // also needed for a job without commands, whose sample was read without the outputs that report the usage.
     if (usage.is_sample || !has_commands) && view.counts.failed > 0 {
         failures.read(&job, MemberRange::new(1, LIST_MAX, MemberFilter::Dead)).await?;
     }
+
+    // Combine the sample and the dead tasks.
     let tasks = Vec::from_iter(sample.tasks.union(&failures.tasks).copied());
     usage.examined = tasks.len() as u64;
     usage.largest_asked = largest_requested(&job.answer(client.describe(&tasks)).await?);
@@ -117,11 +128,12 @@ impl UsageSample {
     }
 
     fn add(&mut self, MemberView { task, .. }: &MemberView) {
+        // If the client may not read a task, its task type is replaced by `HIDDEN`.
         self.tasks.extend((task.kind != HIDDEN).then_some(task.id));
         let (TaskState::Done { output, .. } | TaskState::Failed { output, .. }) = &task.state else { return };
         self.ended += 1;
         let (is_command, has_failed) = (task.kind == exec::KIND, matches!(task.state, TaskState::Failed { .. }));
-        // `tenure worker exec` reports a failure in the same form, for any kind.
+        // A failed task of another type may report an exceeded limit, too, if `tenure worker exec` has run it.
         let Some(usage) = (is_command || has_failed).then_some(output).and_then(|output| Usage::parse(output)) else {
             return;
         };

@@ -7,6 +7,18 @@
 //! As with the redundancy zones of Consul's autopilot, a spare node in the zone of a lost voter comes first, and one in
 //! another zone is better than a vacancy. Unlike there, the number of voters does not follow from the zones.
 //!
+//! The leader calls `choose_for_vacancies` if voters are missing, and `better_voters` otherwise. Both read a
+//! `PolicyView`, the leader's knowledge of the nodes:
+//!
+//! * `eligible()` returns the nodes that do not vote but may. They are the *spare* nodes.
+//! * `heard` has the voters and learners that have responded lately.
+//! * `zones` has an entry for each node with a session, even if that node has no zone.
+//! * `unreliable` has the nodes that the leader lately gave up although they had a link, for example for a bad disk.
+//! * `former` maps each stand-in to the former voters that it has replaced.
+//! * `roster.target` is the wanted number of voters.
+//! * `roster.preferred` has the nodes that an operator wants as voters, and that do not vote yet.
+//! * `promoted` has the nodes that an operator has promoted. They never lose their vote for the sake of the zones.
+//!
 //! # Invariants
 //!
 //! * A healthy voter loses its vote only while there are three voters or more, and all of them answer.
@@ -32,7 +44,7 @@ pub(super) fn choose_for_vacancies(
         view.eligible().into_iter().partition(|node| preferred.contains(node));
     let mut voters = staying.clone();
     voters.extend(preferred_nodes.into_iter().take(missing));
-    // Votes that operators have promised to certain nodes are not available to others.
+    // One vacancy stays reserved for each preferred node, even if it is not eligible now. Others fill the rest.
     for _ in preferred.len()..missing {
         let Some(node) = best_candidate(view, &voters, &others) else { break };
         voters.insert(node);
@@ -69,7 +81,7 @@ fn after_spreading(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<N
     let (zone, _) = majority(view, view.voters)?;
     let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect_tree();
     let new = best_candidate(view, view.voters, spare)?;
-    // The second condition means that the vote would give the new voter's zone a majority.
+    // Do not move the vote if one more voter would give the new voter's zone a majority.
     if zones.len() < 3 || voters_in_zone_of(view, view.voters, new)? >= view.voters.len() / 2 {
         return None;
     }
@@ -83,6 +95,8 @@ fn after_spreading(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<N
 /// majority and has few voters, it is ready soon, and it was a voter before.
 fn best_candidate(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
     nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
+        // The smallest tuple wins, and `false` sorts before `true`. A node without a zone counts as if its zone had
+        // many voters.
         let zone_voters = voters_in_zone_of(view, voters, *node);
         let makes_majority = zone_voters.is_some_and(|count| count >= usize::from(view.roster.target / 2));
         let crowding = (makes_majority, zone_voters.unwrap_or(usize::MAX));

@@ -4,29 +4,39 @@
 //! Suppose that an order has charged a card and then failed to ship. Its replay keeps the step `charge`, and runs only
 //! `ship` again.
 //!
-//! The task that is repeated is the *original*, called `dead` in the code. `inherit_steps` runs when the replay is
-//! recorded, and `kept_steps` decides which steps it gets. A step's *key* is the idempotency key that its code can pass
-//! to other systems.
+//! The task that is repeated is the *original*. Start reading at `inherit_steps`, which runs when the replay is
+//! recorded. It calls `pass_steps`, which copies the steps that `kept_steps` has chosen. The functions before it check
+//! an operator's request for a replay, or predict what a replay would inherit.
 //!
-//! A replay must take the branches that its original has taken. So it also keeps an error or a timeout if the task
-//! continued from there to another step, unless the last attempt has blamed that step for its failure.
+//! # Rules
 //!
-//! Later steps may depend on the value of a step that was undone. So a replay repeats the first undone step and all
-//! later ones, except for the finished steps that the operator keeps, and the patches that led to them. A *patch* is a
-//! step that only records which version of the code the task runs.
+//! * **Values are kept**, like the value of `charge` above.
+//! * **Handled failures are kept.** If the order caught an error of `pay_by_card` and continued with `send_invoice`,
+//!   its replay must take the same branch. So it inherits that error, unless the last attempt has blamed that step for
+//!   its own failure.
+//! * **Undone work is repeated.** If an undo task has refunded `charge`, the replay repeats that step and all later
+//!   ones, which may depend on its value. The operator can name finished steps to keep anyway. The *patches* before
+//!   such a step then stay, too. A patch is a step that only records which version of the code the task runs.
+//! * **Unfinished steps are reopened**, which means that the replay inherits them without an outcome or a start time.
+//!   This applies to a step whose code was interrupted, and to a step with children that have no result, which the
+//!   replay *continues* (see [`super::former_children`]). The reopened step shows a worker that the task has already
+//!   taken this branch, which matters when the worker decides a patch.
+//! * **A race whose winner is repeated is decided again.** If a step has beaten a timer and runs again, the timer
+//!   starts again, too (see [`super::wins`]). So does a wait that a failed child has won, if the task has ended with
+//!   that failure.
 //!
-//! A race whose winner is repeated is decided again, so the timers that have lost it start again: see [`super::wins`].
-//! This includes a wait that a failed child has won, if the task has ended with that failure.
+//! # The record of a step
 //!
-//! If some children of a step have no result, the replay *continues* that step with these *former children*: see
-//! [`super::former_children`]. It inherits such a step, and a step whose code was interrupted, without an outcome and
-//! without a beginning. Workers then know that the task has taken the branch with that step when they decide a patch.
+//! `steps_after(task, "")` returns all steps of a task, sorted by name. The rules read these parts of a `StepRecord`:
 //!
-//! The code reads these fields of a `StepRecord`. `began` is `None` for a signal that no attempt has reached yet.
-//! `position()` is the order in which attempts reached the steps, and `end_order` the order in which the steps ended.
-//! `has_undo` means that the step has an undo task, so its work counts as undone once the task has failed. `queued_as`
-//! is set if the step is a wait that has taken its signal from the task's queue of signals. The outcome `Joined`
-//! belongs to a step that has waited for children, and counts those that failed.
+//! * `kind` is `Run` for a step that runs code. Other steps sleep, wait for a signal, or wait for children.
+//! * `outcome` is `Elapsed` at the end of a sleep or a timeout, and `Joined` when the step's children have finished.
+//! * `began` is the start time. A signal that arrives early is stored as a step without one.
+//! * `position()` is the order in which attempts reached the steps, and `end_order` the order in which the steps ended.
+//! * `has_undo` means that the step has an undo task, so its work counts as undone once the task has failed.
+//! * `queued_as` is set if the step is a wait that has taken its signal from the task's queue of signals, its `inbox`.
+//!
+//! All replicas must apply the same rules, so a comparison with `self.version` switches a rule off in an older cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +53,8 @@ use crate::types::{JobId, TaskId};
 use crate::version::Version;
 use crate::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
 
-/// The first task of a line of replays. The idempotency keys of their steps are derived from it, so these keys stay the
-/// same in every replay.
+/// The first task in a chain of replays. The *keys* of their steps, which are the idempotency keys that the steps pass
+/// to other systems, are derived from this task. So these keys stay the same in every replay.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resumed {
     /// Its id.
@@ -54,7 +64,7 @@ pub struct Resumed {
 }
 
 impl Resumed {
-    /// Returns the first task of the line to which this record belongs.
+    /// Returns the first task of the chain to which this record belongs.
     pub(super) fn of(record: &Record) -> Self {
         let own = || Self { task: record.id(), once_key: record.spec().once_key.clone() };
         record.options.resumes().map_or_else(own, Self::clone)
@@ -62,25 +72,27 @@ impl Resumed {
 }
 
 impl Tasks {
-    /// Refuses a replay that cannot begin at the step that it names.
-    pub(in crate::tasks) fn check_first_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
-        let is_possible = self.version >= Version::V10 || !self.workflows.has_undoable_steps(dead);
-        require(is_possible, RefusalCode::REPLAYED_UNDONE, dead.0)?;
+    /// Checks the step from which an operator wants a replay to run again. An attempt must have reached that step.
+    pub(in crate::tasks) fn check_first_step(&self, original: TaskId, name: &str) -> Result<(), Refused> {
+        // Before cluster version 10, a replay inherits no steps at all if one was undone, so it cannot begin at a step.
+        let is_possible = self.version >= Version::V10 || !self.workflows.has_undoable_steps(original);
+        require(is_possible, RefusalCode::REPLAYED_UNDONE, original.0)?;
         let counts = |step: &StepRecord| step.began.is_some() || (self.version >= Version::V11 && step.was_reached());
-        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| counts(&stored.record));
-        require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)
+        let is_reached = self.workflows.step(original, name).is_some_and(|stored| counts(&stored.record));
+        require(is_reached, RefusalCode::REPLAYED_STEP, original.0)
     }
 
-    /// Refuses a replay that cannot keep the step that it names.
-    pub(in crate::tasks) fn check_kept_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
-        let can_stay = self.workflows.step(dead, name).is_some_and(|stored| self.can_keep(dead, &stored.record));
-        require(can_stay, RefusalCode::REPLAYED_UNKEPT, dead.0)
+    /// Checks a step that an operator wants to keep in a replay.
+    pub(in crate::tasks) fn check_kept_step(&self, original: TaskId, name: &str) -> Result<(), Refused> {
+        let can_stay =
+            self.workflows.step(original, name).is_some_and(|stored| self.can_keep(original, &stored.record));
+        require(can_stay, RefusalCode::REPLAYED_UNKEPT, original.0)
     }
 
     /// Returns true if an operator may keep this step in a replay: it has work that was not undone, or children to
     /// continue.
-    fn can_keep(&self, dead: TaskId, step: &StepRecord) -> bool {
-        self.workflows.has_lasting_work(dead, step) || self.children_to_continue(dead, step).is_some()
+    fn can_keep(&self, original: TaskId, step: &StepRecord) -> bool {
+        self.workflows.has_lasting_work(original, step) || self.children_to_continue(original, step).is_some()
     }
 
     /// Returns true if a task has finished without a result: it has failed, was lost, or was cancelled.
@@ -124,8 +136,9 @@ impl Tasks {
             let follows_undone =
                 first_undone_position.is_some_and(|first| step.position() > first || self.version < Version::V10);
             let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
-            // A step without a value may have done its work if a try has failed in a way that allows a retry, such as a
-            // timeout, or if it was interrupted. An interrupted step gets a new key even if it precedes the undone one.
+            // A step without a value is *in doubt* if it may have done its work all the same: its tries have failed in
+            // a way that allows a retry, such as a timeout, or it was interrupted. Once any step is undone, all steps
+            // get new keys, so another system would repeat the work of an interrupted step even if it came earlier.
             let has_used_up_tries = follows_undone && step.tries > 0 && step.is_failure();
             let is_in_doubt =
                 !step.has_undo && (has_used_up_tries || (first_undone_position.is_some() && step.is_interrupted()));
@@ -136,26 +149,29 @@ impl Tasks {
         }
     }
 
-    /// Lets a replay inherit the steps and the schedule of its original. The replay of an undo task is an undo task,
-    /// too.
-    pub(in crate::tasks) fn inherit_steps(&mut self, dead: TaskId, id: TaskId, options: Options) -> Options {
+    /// Lets the replay `id` inherit the steps and the schedule of its original, and returns the replay's completed
+    /// `options`. The replay of an undo task is an undo task, too.
+    pub(in crate::tasks) fn inherit_steps(&mut self, original: TaskId, id: TaskId, options: Options) -> Options {
         // If the original is an undo task, the step that it has failed to undo remembers this replay.
-        self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
-        let original = self.records[&dead].record().options();
-        let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
+        self.workflows.edit_failed_undo(original, |step| step.undo_replay = Some(id));
+        let old_options = self.records[&original].record().options();
+        let replayed_schedule = schedule_of_run(&old_options).map(str::to_owned);
         // These options mark an undo task, name its step, and give it the long retries of such a task.
-        let Options { undoes_step, undone_step, is_patient, .. } = original;
-        self.pass_starter(dead, id);
-        self.pass_round_input(dead, id);
-        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step, undone_step, is_patient, ..options })
+        let Options { undoes_step, undone_step, is_patient, .. } = old_options;
+        // If a signal-with-start has started the original, the replay gets the definition of the next task to start.
+        self.pass_starter(original, id);
+        // If the original is a job's member that has restarted with a new input, its retry continues with that input.
+        self.pass_round_input(original, id);
+        self.pass_steps(original, id, Options { replayed_schedule, undoes_step, undone_step, is_patient, ..options })
     }
 
     /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
     pub(crate) fn bytes_to_inherit(&self, specs: &[TaskSpec]) -> usize {
         // Without any stored steps or queued signals, there is nothing to inherit, and the look-ups are skipped.
         let has_steps_or_signals = !self.workflows.steps.is_empty() || !self.workflows.inbox.rows.is_empty();
+        // A duplicate submission creates no task, so only the fresh ones inherit anything.
         let specs = specs.iter().take_while(|_| has_steps_or_signals).filter(|spec| self.is_fresh(spec));
-        specs.filter_map(|spec| self.replayed_by(spec)).map(|dead| self.workflows.bytes_of(dead)).sum()
+        specs.filter_map(|spec| self.replayed_by(spec)).map(|original| self.workflows.bytes_of(original)).sum()
     }
 
     /// Gives a task that is about to be recorded the steps of an earlier one, and returns its options. It gets none if
@@ -172,10 +188,11 @@ impl Tasks {
 
         // Decide from what the keys of the new task's steps are derived.
         let Options { key_round, restarts, .. } = original.options.unpack();
-        // `key_round` is a part of the keys of the steps. It starts again at zero if the steps get new keys.
+        // `key_round` is a part of the keys of the steps: it counts the earlier tasks with the same idempotency key
+        // whose steps were undone. It starts again at zero if the steps get new keys.
         let key_round = if has_undone_steps { 0 } else { key_round };
-        // Each restart of a task begins a new *round*. The work of earlier rounds is final, so the replay stays in the
-        // last round even if that was undone.
+        // `restarts` counts how often the workflow has restarted with a new input. The work before the last restart is
+        // final, so the replay keeps the count even if later steps were undone.
         let restarts = if has_undone_steps && self.version < Version::V11 { 0 } else { restarts };
         // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
         // so other systems do not mistake the repetition of undone work for a duplicate.
@@ -197,12 +214,13 @@ impl Tasks {
             if let Some(job) = children_job.or(record.former_children.map(|(job, _)| job)) {
                 self.jobs.pass_on(job, to);
             }
-            // `unreceived_at` refers to the position of a step, so it is renumbered. `until`, the end of a wait, is
-            // kept only if an attempt has reached the step.
+            // `unreceived_at` says how far the task had come before its code saw this step's signal. That is a
+            // position, so it is renumbered. `until`, the end of a wait, stays only if an attempt has reached the step.
             let (unreceived_at, until) = (record.unreceived_at.map(renumber), until.filter(|_| record.began.is_some()));
-            // The replay counts its attempts from 1 again. If no attempt of the original could see the signal, the
-            // first attempt of the replay is its first reader.
+            // `first_reader` is the first attempt that can see the step's signal. The replay counts its attempts from 1
+            // again, so this becomes 1 if no attempt of the original could see the signal, and 0 otherwise.
             let first_reader = u32::from(record.first_reader > original_attempts);
+            // Clear the other fields that refer to attempts or positions of the original.
             let record =
                 StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, first_reader, ..record };
             self.workflows
@@ -213,22 +231,25 @@ impl Tasks {
         Options { has_steps, resumes, key_round, restarts, ..options }
     }
 
-    /// Marks the inherited steps that began after a failure that the last attempt has blamed, or after failed children
-    /// that the operator continues, such as the steps of an `except` block. They keep their outcomes, so that their
-    /// work is not done twice. But they do not show how far the task has come on the path that it takes if the failed
-    /// step succeeds.
-    fn mark_steps_after_failure(&self, dead: &Record, also_kept: &[String], inherited: &mut [StoredStep]) {
+    /// Sets `after_failure_of` in the inherited steps that began after a failure that the replay tries to correct.
+    ///
+    /// Suppose that `ship` failed, and an `except` block ran the step `apologise` before the task failed. The replay
+    /// keeps the outcome of `apologise`, so that its work is not done twice. But if `ship` succeeds this time, the code
+    /// never reaches `apologise`, so that step must not count as a sign of how far the task has come.
+    ///
+    /// The failure is the first one that the last attempt has blamed, or whose children the operator continues.
+    fn mark_steps_after_failure(&self, original: &Record, also_kept: &[String], inherited: &mut [StoredStep]) {
         if self.version < Version::V11 {
             return;
         }
         let is_named = |step: &StepRecord| step.kind == StepKind::Children && also_kept.contains(&step.name);
-        let steps = self.workflows.steps_after(dead.id(), "").map(|stored| &stored.record);
+        let steps = self.workflows.steps_after(original.id(), "").map(|stored| &stored.record);
         let repeated =
-            steps.filter(|step| step.is_failure() && (step.blamed_by == Some(dead.attempts) || is_named(step)));
+            steps.filter(|step| step.is_failure() && (step.blamed_by == Some(original.attempts) || is_named(step)));
         let Some(failed) = repeated.min_by_key(|step| (step.ended, step.end_order)) else { return };
         for StoredStep { record: step, .. } in inherited {
             // A reopened step has lost its beginning, so this reads the step of the original.
-            let began = self.workflows.step(dead.id(), &step.name).and_then(|stored| stored.record.began);
+            let began = self.workflows.step(original.id(), &step.name).and_then(|stored| stored.record.began);
             if step.position() > failed.position() && began >= failed.ended {
                 step.after_failure_of.get_or_insert_with(|| failed.name.clone());
             }
@@ -265,18 +286,18 @@ impl Tasks {
     /// have won, the timers that have lost to a repeated step, and the signals whose waits were dropped.
     fn kept_steps(
         &self,
-        dead: &Record,
+        original: &Record,
         is_first_repeated: impl Fn(&StepRecord) -> bool,
         also_kept: &[String],
     ) -> Vec<StoredStep> {
-        let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
+        let mut steps: Vec<_> = self.workflows.steps_after(original.id(), "").map(|it| StoredStep::clone(it)).collect();
         steps.order_by_key(|stored| stored.record.position());
         let followed = self.followed_steps(&steps);
 
         // Drop the first repeated step and the later ones, with the exceptions in `stays`.
         if let Some(first) = steps.iter().position(|stored| is_first_repeated(&stored.record)) {
             let is_kept_by_operator =
-                |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(dead.id(), step);
+                |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(original.id(), step);
             let later = steps.split_off(first);
             let last_kept_position =
                 later.iter().map(|it| &it.record).rfind(|step| is_kept_by_operator(step)).map(StepRecord::position);
@@ -294,7 +315,7 @@ impl Tasks {
         let is_decision = |step: &StepRecord| {
             // A step without an attempt was inherited, so an earlier task continued after it.
             let was_followed = followed.contains(&step.number) || step.attempt == 0;
-            keeps_decisions && was_followed && step.blamed_by != Some(dead.attempts)
+            keeps_decisions && was_followed && step.blamed_by != Some(original.attempts)
         };
         let keeps_outcome = |step: &StepRecord| match (&step.outcome, &step.children) {
             (None, _) => false,
@@ -303,16 +324,18 @@ impl Tasks {
             // failure. Children that were only stopped because the task ended do not count as such a failure. The
             // operator can name the step to continue its children all the same.
             (Some(StepOutcome::Joined { failed }), Some(StepChildren { job, .. })) => {
-                let is_named = also_kept.contains(&step.name) && self.children_to_continue(dead.id(), step).is_some();
+                let is_named =
+                    also_kept.contains(&step.name) && self.children_to_continue(original.id(), step).is_some();
                 let needs_no_rerun =
                     || *failed == 0 || (is_decision(step) && !is_named && !self.jobs.is_cut_short(*job));
-                self.jobs.owner(*job) == Some(dead.id()) && needs_no_rerun()
+                self.jobs.owner(*job) == Some(original.id()) && needs_no_rerun()
             }
+            // An elapsed sleep stays. An error or a timeout stays only if it has decided a branch.
             _ => step.kind == StepKind::Sleep || is_decision(step),
         };
         steps.retain_mut(|StoredStep { record: step, .. }| {
             let is_outcome_kept = keeps_outcome(step);
-            let former_children = self.children_to_continue(dead.id(), step).filter(|_| !is_outcome_kept);
+            let former_children = self.children_to_continue(original.id(), step).filter(|_| !is_outcome_kept);
             let is_interrupted = self.version >= Version::V11 && step.is_interrupted() && !step.has_undo;
             let is_reopened = former_children.is_some() || is_interrupted;
             if is_reopened {
@@ -326,9 +349,9 @@ impl Tasks {
         // A race whose winner is repeated is decided again, so drop its wait and the timers that have lost it.
         let ended_steps = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
         let mut ended_names = BTreeSet::from_iter(ended_steps.map(|step| step.name.clone()));
-        let waits_to_drop = self.waits_to_decide_again(dead.id(), &ended_names, is_decision);
+        let waits_to_drop = self.waits_to_decide_again(original.id(), &ended_names, is_decision);
         ended_names.retain(|name| !waits_to_drop.contains(name));
-        let timers_to_drop = self.timers_to_restart(dead.id(), |step| !ended_names.contains(&step.name));
+        let timers_to_drop = self.timers_to_restart(original.id(), |step| !ended_names.contains(&step.name));
         steps.retain(|stored| {
             !waits_to_drop.contains(&stored.record.name) && !timers_to_drop.contains(&stored.record.name)
         });
@@ -349,14 +372,14 @@ impl Tasks {
     /// another inherited wait was won by one of the losers, which would now win this wait immediately.
     fn waits_to_decide_again(
         &self,
-        dead: TaskId,
+        original: TaskId,
         ended: &BTreeSet<String>,
         is_handled: impl Fn(&StepRecord) -> bool,
     ) -> BTreeSet<String> {
         if self.version < Version::V11 {
             return BTreeSet::new();
         }
-        let find = |name: &String| self.workflows.step(dead, name).map(|stored| &stored.record);
+        let find = |name: &String| self.workflows.step(original, name).map(|stored| &stored.record);
         // The inherited waits that a sleep or a step with children has won, each with that step. The *sources* of a
         // wait, in its field `of`, are the signals and steps that compete in its race.
         let won: Vec<(&StepRecord, &StepRecord)> = ended
@@ -368,6 +391,7 @@ impl Tasks {
         let kept_winners: BTreeSet<&String> =
             won.iter().map(|(_, winner)| &winner.name).filter(|name| ended.contains(*name)).collect();
         let is_repeated = |step: &StepRecord| step.kind == StepKind::Children && !ended.contains(&step.name);
+        // The two filters leave out the waits whose decision the task has built on.
         won.iter()
             .filter(|(_, winner)| is_repeated(winner) && !is_handled(winner))
             .filter(|(wait, _)| !wait.of.iter().any(|source| kept_winners.contains(source)))
@@ -385,6 +409,8 @@ impl Tasks {
             // The start time of a step that was first stored at its end is only an estimate. So a step also counts as
             // followed if a later step has returned a value after it.
             let is_followed = step.ended <= last_begin || step.end_order < last_value_order;
+            // A step without a start time, such as an early signal, always counts. Before cluster version 10, it is
+            // enough that any later step has begun.
             if step.began.is_none() || (last_begin.is_some() && (is_followed || self.version < Version::V10)) {
                 numbers.insert(step.number);
             }
