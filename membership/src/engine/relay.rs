@@ -1,13 +1,14 @@
 //! Probes through a voter, for workers with a firewall between them.
 //!
-//! Suppose that workers can reach the voters, but not each other. When a direct probe fails, foca asks random members
-//! to probe indirectly, but most of those are workers, too, so healthy workers would be declared down. The engine
-//! therefore also asks one voter, the *relay*. It uses foca's own messages, which every release relays. A node whose
-//! probes of workers succeed only indirectly is *confined*. Little gossip reaches it, so it compares its table with the
-//! voters.
+//! Gossip uses the library foca for SWIM, and the `Engine` is our state machine around it. Suppose that workers can
+//! reach the voters, but not each other. When a direct probe fails, foca asks random members to probe indirectly. Most
+//! of those are workers, too, so healthy workers would be declared down.
 //!
-//! foca is the library that implements SWIM, and the *engine* is our state machine around it. Its field `ping` has the
-//! target, the number and the time of the latest direct probe.
+//! The engine therefore also asks one voter, the *relay*, in `relay_probe`, and handles the response in
+//! `on_relayed_ack`. It uses foca's own messages for this, which every release relays.
+//!
+//! A node whose probes of workers succeed only through a relay is *confined*. Little gossip reaches it, so other parts
+//! of the engine check `is_confined`, and compare its member table with the voters' tables.
 
 use foca::{Header, Message};
 use protocol::NodeId;
@@ -24,6 +25,7 @@ impl Engine {
     pub(super) fn relays(&self) -> Vec<Identity> {
         let is_voter =
             |peer: &&MemberRecord| peer.is_active() && peer.tags.get(LOG_TAG).is_some_and(|part| part == VOTER);
+        // `holders` are the members that store the log, which includes learners.
         let voters: Vec<Identity> = self.peers.holders().filter(is_voter).map(|peer| *peer.id).collect();
         if !voters.is_empty() {
             return voters;
@@ -40,8 +42,10 @@ impl Engine {
 
     /// Asks a relay to probe `target` if the direct probe is still without a response.
     pub(super) fn relay_probe(&mut self, target: Identity, effects: &mut GossipEffects) {
+        // `ping` has the target, the number and the time of the latest direct probe.
         let Some((_, probe_number, _)) = self.ping.filter(|(pinged, ..)| *pinged == target) else { return };
-        // A member that this node already suspects is probed through the relays by `recheck`.
+        // The target must still be an active member. The `accused` members are suspected and have missed a probe of
+        // this node, and `recheck` already probes them through the relays.
         if self.is_present(&target)
             && !self.accused.contains(&target.node)
             && let Some(relay) = self.choose_relay(target.node)
@@ -55,6 +59,7 @@ impl Engine {
         if !self.is_present(&origin) {
             return;
         }
+        // Any response shows that the member is alive, but foca only needs the response to the latest probe.
         self.accused.remove(&origin.node);
         if self.ping.take_if(|ping| ping.0 == origin && ping.1 == number).is_none() {
             return;
@@ -73,7 +78,7 @@ impl Engine {
         self.relayed_probes >= CONFINED_AFTER
     }
 
-    /// Sends a packet in foca's format.
+    /// Sends a packet in foca's format. `rows` are updates about members that travel with the message.
     pub(super) fn send_packet(
         &mut self,
         dst: Identity,

@@ -7,8 +7,8 @@
 //!
 //! The lines are derived from the configurations in the log, so every leader knows them.
 //!
-//! Two sets record an operator's promotions. `Roster::preferred` has a promoted node only until it votes. The set
-//! `promoted` in this file still has it afterwards.
+//! A node that an operator has promoted votes in its own position, so no former voter may displace it. The roster lists
+//! such a node in `preferred`, but only until it votes. So this file remembers it in `promoted`.
 //!
 //! # Invariants
 //!
@@ -30,6 +30,7 @@ use crate::{MAX_VOTERS, Refused, Roster, RosterChange, State};
 /// The former voters of all voting positions, and the nodes that operators have promoted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FormerVoters {
+    /// The line of each stand-in, with the earliest former voter first.
     lines: BTreeMap<NodeId, Vec<NodeId>>,
     promoted: BTreeSet<NodeId>,
     digest: u64,
@@ -51,6 +52,7 @@ impl State {
     /// Applies an operator's change to the roster. Refuses to promote a node whose session forbids a vote (F35 in
     /// `docs/internals/rules.md`).
     pub(crate) fn change_seats(&mut self, change: RosterChange) -> Result<(), Refused> {
+        // Older cluster versions record no former voters.
         if self.version < Version::V8 {
             return self.roster.change(change);
         }
@@ -74,14 +76,20 @@ impl State {
 }
 
 impl FormerVoters {
-    /// Updates the lines for a new set of voters. `unmatched` begins as that set, and loses each voter that is found in
-    /// a line.
+    /// Updates the lines when the voters change from those in `before` to `new_voters`.
     ///
-    /// Each previous voter is appended to its own line. If a node of that line votes in the new configuration, it takes
-    /// the part of the line before it. Otherwise the position is vacant, and its line goes to one of the new voters.
-    fn update_lines(&mut self, before: &Roster, mut unmatched: BTreeSet<NodeId>) {
+    /// Each previous voter is appended to its own line, and the earliest node of the result that is a new voter takes
+    /// the position. For example, if C votes and has the line A, B, the result is A, B, C:
+    ///
+    /// * If C still votes, and A and B do not, nothing changes.
+    /// * If B has returned, B gets the line A, and C is forgotten.
+    /// * If none of them votes, the position is vacant. A new voter D that is in no line gets the line A, B, C.
+    fn update_lines(&mut self, before: &Roster, new_voters: BTreeSet<NodeId>) {
         // The nodes that vote, are about to, or may get a vote back. Only these stay recorded as promoted.
-        let mut entitled = &unmatched | &before.preferred;
+        let mut may_stay_promoted = &new_voters | &before.preferred;
+
+        // Match each position with a new voter from its line. `unmatched` keeps the new voters that are left over.
+        let mut unmatched = new_voters;
         let mut old = std::mem::take(&mut self.lines);
         let mut vacant = Vec::new();
         for voter in &before.voters {
@@ -95,14 +103,16 @@ impl FormerVoters {
                 None => vacant.push(line),
             }
         }
-        // A new voter that was in `preferred` has its vote from an operator's promotion. It is an additional voter, and
-        // replaces no other.
+
+        // The remaining new voters become the stand-ins for the vacant positions. A node in `preferred` is left out: an
+        // operator has promoted it, so it is an additional voter, and replaces no other.
         for (stand_in, mut line) in unmatched.difference(&before.preferred).zip(vacant) {
             line.retain(|node| !before.excluded.contains(node));
             self.lines.insert(*stand_in, line.split_off(line.len().saturating_sub(LINE_MAX)));
         }
-        entitled.extend(self.lines.values().flatten());
-        self.promoted.retain(|node| entitled.contains(node));
+
+        may_stay_promoted.extend(self.lines.values().flatten());
+        self.promoted.retain(|node| may_stay_promoted.contains(node));
         self.prune_and_rehash();
     }
 

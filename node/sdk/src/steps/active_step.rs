@@ -1,22 +1,29 @@
 //! The life cycle that all kinds of step share: how a step begins, sends its requests, returns, or ends the attempt.
 //!
-//! Suppose that a handler awaits a step `charge`. The step opens an [`ActiveStep`], and looks for the record that an
-//! earlier attempt has stored. If the record has no outcome, the step does its work and sends the outcome to the
-//! cluster. It then waits for its **turn**: the [driver](super::driver) lets steps return one at a time, in the order
-//! in which the cluster saw them end.
+//! Suppose that a handler awaits a step `charge`. The code for that kind of step opens an [`ActiveStep`], and passes
+//! its work to `run`. The step then goes through these phases (`StepPhase`):
 //!
-//! A step that is waiting for the cluster, such as a sleep, is **parked**. A step that cannot continue at all, for
-//! example because its stored value is unreadable, **halts** the handler: it records the error with which the attempt
-//! ends, and never returns. The driver then drops the handler's future, so the handler cannot catch that error.
+//! 1. `claim_record` looks for the record that an earlier attempt has stored. If there is no outcome yet, the step
+//!    waits for the permission to work (`Beginning`).
+//! 2. The step runs its code, and stores the outcome with `send` (`Active`). A *wait*, such as a sleep or a wait for a
+//!    signal, instead waits until the cluster has an outcome for it (`Parked`).
+//! 3. The step waits for its turn to return (`Returning`). Steps return one at a time, in the order in which the
+//!    cluster saw them end, so that every attempt sees the same order.
 //!
-//! The **journal** (`handler::journal`) holds what the attempt knows about its steps, and `journal.open()` gives access
-//! to the steps that have begun and not yet returned. A step **loses a race** if the handler drops it because another
-//! step has returned first, as in `select!`. A dropped wait for a signal is **withdrawn**: the attempt tells the
-//! cluster about it, so that it takes no further signal. To **pause** the task is to halt with an error that uses no
-//! retry, so that an operator can deploy other code or correct the step.
+//! The permission and the turn come from the [driver](super::driver), which here is the loop that polls the handler.
+//! It shares the *journal* with the steps, which holds all that the attempt knows about them. `journal.open()` opens
+//! nothing: it returns the table of the open steps, which have begun and not yet returned.
 //!
-//! A step begins in three layers, each of which calls the next: `claim_record` checks that no received signal is lost,
-//! `claim_unchecked` waits until new work may begin, and `find` reserves the name and looks up the record.
+//! # Steps that never return
+//!
+//! A step that cannot continue, for example because its stored value is unreadable, *halts* the handler: it records the
+//! error with which the attempt ends, and stays pending. The driver then drops the handler's future, so the handler
+//! cannot catch that error. Some of these errors *pause* the task. That uses no retry, and lets an operator deploy
+//! other code or correct the step. A `TaskError::mistake` reports a broken rule, and pauses a task that has steps.
+//!
+//! The handler may also drop a step, which `abandon` handles. A step *loses a race* if it is dropped because another
+//! step has returned first, as in `select!`. A dropped wait for a signal is *withdrawn*: the attempt tells the cluster
+//! about it, so that it takes no further signal.
 
 use std::fmt::Display;
 use std::future::{Pending, pending, poll_fn};
@@ -114,6 +121,8 @@ impl<'a> ActiveStep<'a> {
         if let Some(mistake) = journal.lost_race.get() {
             journal.halt(mistake.clone());
         }
+
+        // Register the step among the open steps, which also track whether the handler uses a checkpoint.
         open.note_checkpoint(cx.has_checkpoint());
         let ticket = open.enter(&name, is_start);
         let (began_code, may_take_signal, setback) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
@@ -131,11 +140,14 @@ impl<'a> ActiveStep<'a> {
             self.wait_in_phase(StepPhase::Returning).await;
             returned
         });
+        // Each poll leaves its waker in the journal, so that the driver can wake this step in any phase.
         let returned = poll_fn(|context| {
             journal.open().note_poll(self.ticket, context.waker());
             work_and_turn.as_mut().poll(context)
         })
         .await;
+
+        // Record whether the handler gets a success or a *setback*: an error, a timeout or failed children.
         if let Some(setback) = self.setback.get() {
             journal.note_setback(self.ticket, &self.name, *setback);
         } else {
@@ -156,6 +168,9 @@ impl<'a> ActiveStep<'a> {
 
     /// Claims the name of the step, and returns its stored record if an earlier attempt has reached it. If no outcome
     /// is stored, this first waits until the driver allows new work to begin.
+    ///
+    /// There are three layers: this method checks that no received signal is lost, `claim_unchecked` waits until new
+    /// work may begin, and `find` reserves the name and looks up the record.
     pub(super) async fn claim_record(&self) -> Option<StepRecord> {
         let known = self.claim_unchecked().await;
         let is_new_work = known.as_ref().is_none_or(|record| record.kind == StepKind::Run && !is_finished(record));
@@ -167,17 +182,18 @@ impl<'a> ActiveStep<'a> {
         known
     }
 
-    /// Like [`Self::claim_record`], but without the check in `dropped_signals`. `patched` uses this, because it is the
-    /// remedy for the pause that the check causes.
+    /// Like [`Self::claim_record`], but does not pause the task if a received signal would be lost. The remedy for that
+    /// pause is `patched`, with which changed code keeps older tasks on their old path, so `patched` calls this.
     pub(super) async fn claim_unchecked(&self) -> Option<StepRecord> {
         let known = self.find().await;
         // `Beginning` is the phase in which a step without an outcome waits for the driver's permission to work.
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
         }
-        // New work follows. First store the winners of the races that the handler has decided, and withdraw the waits
+        // Before any new work, store the winners of the races that the handler has decided, and withdraw the waits
         // that it has dropped, so that they take no further signal.
-        if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
+        let has_work_to_do = known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record));
+        if has_work_to_do {
             decide_race(self.cx.journal());
             self.stop_if_halted().await;
             let stored = store_wins(self.cx).await;
@@ -199,6 +215,8 @@ impl<'a> ActiveStep<'a> {
         // A withdrawal changes stored records, so those in flight must complete before the record is used.
         await_withdrawals(self.cx).await;
         let stored = journal.take_stored(&self.name).inspect(|record| journal.open().note_reached(self.ticket, record));
+
+        // Copy the facts of the record that are needed later into the fields of this step.
         // A stored wait that the cluster allows to be withdrawn is treated like a new wait for a signal.
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
             self.may_take_signal.get_or_init(|| ());
@@ -209,8 +227,9 @@ impl<'a> ActiveStep<'a> {
         if let Some(job) = stored.as_ref().and_then(|record| record.former_job.clone()) {
             self.former_job.get_or_init(|| job);
         }
-        // A signal or skip that a client has sent early is ignored here, because the cluster decides whether it
-        // applies.
+
+        // A record that has not begun holds only a signal or a skip that a client has sent early. The step counts as
+        // new then, because the cluster decides whether that signal or skip applies.
         match stored.filter(|record| record.began.is_some()) {
             Some(known) if known.kind == self.kind => Some(known),
             Some(known) => {
@@ -254,7 +273,9 @@ impl<'a> ActiveStep<'a> {
             self.may_take_signal.get_or_init(|| ());
         }
         let operation = Operation::Step { task: self.cx.task(), name: self.name.clone(), action };
-        let mut pause = NO_SPACE_BACKOFF.first;
+
+        // The loop repeats only while the cluster has no space for an outcome.
+        let mut delay = NO_SPACE_BACKOFF.first;
         loop {
             let answer = until_answered(self.cx.client(), CallWork::Write(operation.clone())).await;
             let cause = match answer.and_then(record_in).inspect(|record| self.cx.journal().note_answer(record)) {
@@ -262,17 +283,18 @@ impl<'a> ActiveStep<'a> {
                 Err(error) if carries_outcome => return self.refuse_outcome(error).await,
                 result => return self.value_or_halt(result).await,
             };
-            if pause == NO_SPACE_BACKOFF.first {
+            if delay == NO_SPACE_BACKOFF.first {
                 self.cx.log(format!("the step {} waits for free space: {cause}", quoted(&self.name)));
             }
-            tokio::time::sleep(pause).await;
-            pause = NO_SPACE_BACKOFF.after(pause);
+            tokio::time::sleep(delay).await;
+            delay = NO_SPACE_BACKOFF.after(delay);
         }
     }
 
     /// Waits until the step has an outcome, and returns its record.
     pub(super) async fn wait_for_outcome(&self, record: StepRecord) -> StepRecord {
         let record = if is_finished(&record) { record } else { self.park(StepPhase::Parked).await };
+        // The record has the step's position in the order of ends, which determines its turn to return.
         self.cx.journal().open().note_end(&record);
         if let Some(setback) = Setback::of(&record) {
             self.setback.get_or_init(|| setback);
@@ -422,7 +444,9 @@ impl<'a> ActiveStep<'a> {
             // The cluster has stored the order in which the winner ended, so every attempt decides this race alike. If
             // the loser is a wait for a signal, it must be withdrawn.
             journal.open().note_loser(self.ticket);
-            self.may_take_signal.get().into_iter().for_each(|()| journal.note_cancelled(&self.name));
+            if self.may_take_signal.get().is_some() {
+                journal.note_cancelled(&self.name);
+            }
         } else if has_lost_race {
             // The next attempt may decide this race differently. The mistake is only noted here, because the handler
             // may still fail, as with `try_join!`. It takes effect at the next step or at a result.

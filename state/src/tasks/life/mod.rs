@@ -1,5 +1,19 @@
 //! The life of a task. `docs/internals/architecture.md` has its diagram.
 //!
+//! This file moves a task between the `queues`, the indexes that list the tasks that can start, that run, and whose
+//! records can expire. There are two ways to move:
+//!
+//! * [`Tasks::transit`] changes the state of a task, for example from running to done. For a finished task it calls
+//!   `close`, which frees the task's permits and lets the tasks that wait for it continue.
+//! * [`Tasks::settle`] keeps the state, and checks again which queue the task belongs in. Suppose that a task waits for
+//!   a permit, and gets it. The code for limits updates its own table, and then calls `settle`, which finds that the
+//!   task has no hold left and queues it for the master.
+//!
+//! Each *feature*, such as limits or jobs, has such a table in a field of `Tasks`, and the functions here keep these
+//! tables informed. A *stopping* attempt has lost its grant, but its handler may still run, so it keeps its permits.
+//!
+//! The modules below this one decide when a task moves:
+//!
 //! | module | decides |
 //! |---|---|
 //! | `submission` | if a task is recorded |
@@ -15,13 +29,6 @@
 //! | `retention` | if its record may be removed |
 //! | `expiry` | when its record is removed |
 //! | `purges` | which tasks an operator ends or removes together |
-//!
-//! This file has the two functions that move a task between the `queues`: [`Tasks::transit`] if its state changes, and
-//! [`Tasks::settle`] if a feature has changed its table.
-//!
-//! A *hold* is a reason why a task may not start, and a *retention reason* is a reason why its record may not be
-//! removed. A *feature*, such as limits or jobs, keeps its own table about tasks, and these reasons follow from the
-//! tables. A *stopping* attempt has lost its grant, but its handler may still run.
 //!
 //! # Invariants
 //!
@@ -52,6 +59,7 @@ impl Tasks {
     /// Moves a task to the queue that its holds or its retention reasons require. Returns the change to report to the
     /// master. The caller can drop it if the task is new, restored or finished.
     pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
+        // A running task has neither holds nor retention reasons to act on.
         let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
         // Only the record of a finished task has an expiry time.
         let Some(end) = record.expires_at() else { return self.settle_pending(&record) };
@@ -63,11 +71,14 @@ impl Tasks {
         None
     }
 
-    /// Gives a task another state. The caller must have unpacked its record with `open` and made all other changes to
-    /// it, and notifies the master.
+    /// Gives a task another state. Records are stored in a compact, *packed* form, so the caller must first unpack the
+    /// record with `records.open`, and make all other changes to it. The caller also notifies the master.
     fn transit(&mut self, id: TaskId, state: TaskState) {
         // The task history must see a finishing task before its record is packed.
         self.collect_ending(id, &state);
+
+        // Change the state. The closure sees the changed record and the old state, before the record is packed again.
+        // `end` is the time at which the record expires, which only a finished task has.
         let stage = state.stage();
         let (end, is_replayable) = self.records.set_state(id, state, self.version, |record, old| {
             self.queues.leave(record, old);
@@ -85,6 +96,7 @@ impl Tasks {
         });
         // Updates the counts of the task's job.
         self.follow_member(id);
+
         if let Some(end) = end {
             if is_replayable {
                 // Remembers the tasks that it still waited for, so that its replay can wait for their replays.
@@ -93,9 +105,10 @@ impl Tasks {
             self.plans.remove(id);
             self.close(id, end, is_replayable);
         } else if stage == TaskStage::Pending {
-            // Each attempt needs its own permits, so `set_aside` frees the last attempt's permits, unless that attempt
-            // is stopping and still uses them (D14 in `docs/internals/rules.md`).
-            // If a hold keeps the task from using permits (`is_set_aside`), `settle` frees them instead.
+            // Each attempt needs its own permits, so `permits.set_aside` frees the last attempt's permits, and `settle`
+            // lets the task queue for new ones. There are two exceptions. A stopping attempt still uses its permits
+            // (D14 in `docs/internals/rules.md`). And if the task could not use permits, for example because it sleeps
+            // (`is_set_aside`), `settle` frees them itself.
             if !self.stopping.has(id) && !self.is_set_aside(id) {
                 self.permits.set_aside(id);
             }
@@ -104,10 +117,11 @@ impl Tasks {
     }
 
     /// Gives a pending task the time of its next attempt, after the last one has stopped, was undone or has paused.
-    /// Returns the change for the master, unless a hold hides the task.
+    /// Returns the change for the master, unless a hold keeps the task out of the queue.
     pub(super) fn resume_at(&mut self, id: TaskId, not_before: ClusterTime) -> Option<ClusterChange> {
         self.records.open(id, None).expect("the task is pending");
         self.transit(id, TaskState::Pending { not_before });
+        // `returned` is the queue of the tasks that wait for a further attempt.
         let is_queued = self.queues.returned().contains(&id);
         // Despite its name, this change reports any new time for the next attempt.
         is_queued.then(|| ClusterChange::Undone(Box::new(self.records[&id].record().for_master(&self.runners))))
@@ -115,13 +129,17 @@ impl Tasks {
 
     /// Frees the permits and other things that a finished task has held, unless its attempt is stopping. Its record
     /// expires at `end`.
+    ///
+    /// The flag of `permits.on_end` says that the task may run again, by a replay or a retry of its job. The names of
+    /// its limits are then kept.
     pub(super) fn close(&mut self, id: TaskId, end: ClusterTime, is_replayable: bool) {
         if self.stopping.has(id) {
             return;
         }
         if self.workflows.is_closing(id) {
-            // A closing task frees its permits, because the children of its undo tasks may need them. It keeps its
-            // `one_per` key reserved for these tasks, and `end_closing` frees everything else.
+            // A closing task frees its permits, because the children of its undo tasks may need them. But it reserves
+            // its `one_per` key, which lets only one task with that key run at a time, for these tasks. `end_closing`
+            // frees everything else later.
             self.permits.reserve_key(id, true);
             return self.permits.on_end(id, true);
         }
@@ -157,6 +175,7 @@ impl Tasks {
         // A replay is linked to its original, and can be found by the original's idempotency key.
         self.join_line(&record);
         self.lineages.add_alias(&record);
+        // The remaining indexes learn of the record, and the uploads that it uses are kept for it.
         self.dead_hooks.note(&record);
         self.uploads.hold(record.options.uploads());
         self.queues.enter(&record);

@@ -9,6 +9,9 @@ node for a recent revision, which only a node that supports the key returns. The
 the cluster can refuse it with ``compacted`` if it may have forgotten the key since. The command line has the same
 rules.
 
+The transport calls ``begin_try`` before each try. If the try fails, it calls ``refused`` if the node has responded with
+an error, and ``end_try`` if there was no response.
+
 Invariants:
 
 * Once a try may have been executed, all further tries have its key and its revision, and go only to nodes that support
@@ -41,7 +44,7 @@ class WriteIdentity:
         return self._since is not None or not self.is_in_doubt
 
     def begin_try(self, recent: int | None) -> dict[str, str]:
-        """Return the headers for a node that has returned this revision. Without one, the node gets no key."""
+        """Return the headers for a try. ``recent`` is the node's revision, or ``None`` if it supports no keys."""
         if not self.is_in_doubt:
             self._since = recent
         elif recent is None or self._since is None:
@@ -58,9 +61,11 @@ class WriteIdentity:
         """Note that a node has responded to a try with an error, and return the error for the whole write."""
         self.end_try(maybe_applied=error.maybe_applied)
         if error.code in VERDICTS and not error.maybe_applied:
+            # The cluster has looked up the key, so it would have reported a success of an earlier try.
             self.is_in_doubt = False
         elif error.code == "compacted":
-            # Unless a try is in doubt, the write begins again with a newer revision.
+            # The cluster may have forgotten the key. If no try is in doubt, the next one uses a newer revision.
+            # Otherwise `may_repeat` becomes false, and the caller must find out what has happened.
             self._since = None
             return Unavailable(error.message, code="deadline", hint=CHECK_HINT, maybe_applied=self.is_in_doubt)
         error.maybe_applied = self.is_in_doubt

@@ -1,7 +1,15 @@
 """Sessions and guards for ``async`` code.
 
-Each class wraps its blocking counterpart, and makes the requests in other threads. ``run`` cancels its work when the
-lease ends. ``give_up`` announces an intended release first, so that work which releases its own guard is not cancelled.
+Each class wraps its blocking counterpart from ``tenure.sessions``, and makes the requests in other threads, so that
+they do not block the event loop.
+
+``await guard.run(work())`` cancels the work when the lock may be lost. It watches two things: the time for which the
+session is still guaranteed to last (``valid_for``, or ``_lease`` in a guard), and a flag that is set if the session or
+the claim ends early (``_ended``). A guard's ``_watched()`` returns that flag, and starts a thread that asks the cluster
+about the claim.
+
+A deliberate release would look like a loss, too. So each release first calls ``give_up``, which keeps ``run`` from
+cancelling work that releases its own guard.
 """
 
 from __future__ import annotations
@@ -74,10 +82,12 @@ class AsyncGuard:
 
     async def __aenter__(self) -> Self:
         guard = self._guard
+        # This raises an error if another block is using the guard, because waiting would block the event loop.
         guard._begin_block(may_wait=False)
         try:
             # An earlier block may have released the guard. It is then claimed again, with a new fencing token.
             if claim := guard._next_claim():
+                # `_wait` limits the wait. If this task is cancelled meanwhile, a late grant is released.
                 guard._take_over(await in_own_thread(partial(claim, guard._wait), Guard.release))
                 self.session, self.fence = AsyncSession(guard.session), guard.fence
         except BaseException:
@@ -116,6 +126,7 @@ class AsyncGuard:
         try:
             return await run_during(self._guard._lease, self._guard._watched(), work, loss, self._held)
         except Lost as error:
+            # Note that the program has been told of the loss, unless the error is another `Lost` from the work itself.
             self._guard._knows_of_loss |= error is loss
             raise
 

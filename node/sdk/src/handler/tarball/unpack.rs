@@ -1,12 +1,16 @@
 //! Unpacking on a node: the sent archives of a command are written into its private directory, one after the other.
 //!
-//! An archive can *replace* a name, for example when a job is retried with a new version of a sent path. The earlier
-//! version is then removed first. The empty name stands for `.`, the whole directory. A *note* is an entry's metadata
-//! for which tar has no field, and a *tree* is one sent path with its files. A *top* name is the first component of a
-//! path, so `data` for `data/a.csv`. A `Word` holds a path of the client.
+//! Suppose that a user sends the whole directory `.` with a command, and also a path that arrives as `data`. Each is
+//! one tar archive. The caller creates an `Unpacker`, calls `add` for each archive, and then `finish`, which sets the
+//! modification times.
 //!
-//! The caller creates an `Unpacker`, calls `add` for each archive, and then `finish`, which sets the modification
-//! times.
+//! If the job is retried with a new version of a sent path, a further archive *replaces* that name, and the earlier
+//! version is removed first. If it replaces `.`, which is written as the empty name, `data` must survive, because it
+//! was not a part of `.`. So the unpacker remembers which *top names* were sent separately. A top name is the first
+//! component of a path, such as `data` for `data/a.csv`.
+//!
+//! An entry of an archive may have a *note*, with metadata for which tar has no field: its exact modification time,
+//! and a number that it shares with the other names of the same file on the client.
 //!
 //! # Invariants
 //!
@@ -41,11 +45,12 @@ pub(crate) struct Unpacker<'a> {
     separately_sent: BTreeSet<OsString>,
     /// The directories that were sent with a modification time.
     directories: BTreeMap<PathBuf, u64>,
-    /// The client's paths of the sent trees whose times are known, by their names.
-    trees: BTreeMap<PathBuf, Word>,
+    /// The client's path for each name at which an archive with modification times has arrived. A `Word` is an
+    /// `OsString` that can be encoded as JSON.
+    client_paths: BTreeMap<PathBuf, Word>,
 }
 
-/// The facts that a command has about one of its archives.
+/// The description of an archive that comes with the command, outside the archive itself.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Label<'a> {
     /// The name under which the sent path arrives.
@@ -56,7 +61,7 @@ pub(crate) struct Label<'a> {
     pub(crate) modified_ns: Option<u64>,
 }
 
-/// The facts about a directory that is filled.
+/// The result of unpacking all archives into a directory.
 #[derive(Debug, Default)]
 pub(crate) struct Unpacked {
     pub(crate) files: BTreeMap<PathBuf, UnpackedFile>,
@@ -64,6 +69,7 @@ pub(crate) struct Unpacked {
     pub(crate) unmatched_replacements: Vec<PathBuf>,
     /// Groups of names that are one file or directory on the client, and separate copies here.
     pub(crate) link_groups: Vec<Vec<PathBuf>>,
+    /// A summary of each sent path with its files, from which the client can tell which ones it has changed since.
     pub(super) trees: Vec<SentTree>,
     /// The time at which the directory was created, by the clock of its file system.
     pub(super) created_ns: u64,
@@ -93,12 +99,13 @@ impl<'a> Unpacker<'a> {
             unpacked,
             separately_sent: BTreeSet::new(),
             directories: BTreeMap::new(),
-            trees: BTreeMap::new(),
+            client_paths: BTreeMap::new(),
         })
     }
 
     /// Adds the files of an archive.
     pub(crate) fn add(&mut self, archive: impl Read, label: Label<'_>) -> io::Result<()> {
+        // The name that this archive replaces, if any, and the top names of its entries so far.
         let (mut replaced_name, mut top_level_names) = (None::<PathBuf>, BTreeSet::new());
         let (mut has_times, mut link_groups) = (false, BTreeMap::<u64, Vec<PathBuf>>::new());
         let time_of = |note: Option<EntryNote>| note.map(|note| note.modified_ns).or(label.modified_ns);
@@ -140,10 +147,11 @@ impl<'a> Unpacker<'a> {
         self.unpacked.link_groups.extend(link_groups.into_values());
 
         // If the archive has brought modification times, remember the client's path for the name at which it arrives.
+        // `inner_name` drops `.` components, and returns `None` for a path that could lead out of the directory.
         let arrival_name = replaced_name.or_else(|| inner_name(label.name?));
         if let Some(name) = arrival_name.filter(|_| has_times) {
             let client_path = label.source.cloned().unwrap_or_else(|| Word(name.clone().into()));
-            self.trees.entry(name).or_insert(client_path);
+            self.client_paths.entry(name).or_insert(client_path);
         }
         Ok(())
     }
@@ -153,20 +161,24 @@ impl<'a> Unpacker<'a> {
         let Unpacked { files, created_ns, .. } = &self.unpacked;
         let (resolution, mut next_later_time) = (resolution_ns(*created_ns), *created_ns);
         let sent_times = files.iter().map(|(name, file)| (name, &file.modified_ns)).chain(&self.directories);
+
+        // `times` maps each sent time to the time to set, which is the same at first. The loop goes from the newest to
+        // the oldest, and moves a time back if that is needed to keep it before the next later one. The newest time is
+        // always put before the creation of the directory, by at least the resolution of the file system. So if the
+        // directory was created at 100 and the resolution is 1, the times 50, 120 and 130 become 50, 98 and 99.
         let mut times = BTreeMap::from_iter(sent_times.clone().map(|(_, &time)| (time, time)));
-        // Maps each sent time to the time to set, from the newest to the oldest. A time is moved back if that is needed
-        // to keep it before the next later one. The newest time always ends up before the creation of the directory,
-        // by at least the resolution of the file system.
         for time in times.values_mut().rev() {
-            if *time >= next_later_time || next_later_time == *created_ns {
+            let is_newest = next_later_time == *created_ns;
+            if *time >= next_later_time || is_newest {
                 *time = (*time).min(next_later_time.saturating_sub(resolution));
             }
             next_later_time = *time;
         }
+
         for (name, time) in sent_times {
             set_modified(&self.root.join(name), times[time]).map_err(with_path(name))?;
         }
-        let trees = self.trees.iter().map(|(name, path)| self.sent_tree(name, path)).collect();
+        let trees = self.client_paths.iter().map(|(name, path)| self.sent_tree(name, path)).collect();
         Ok(Unpacked { trees, ..self.unpacked })
     }
 
@@ -181,6 +193,7 @@ impl<'a> Unpacker<'a> {
     /// Removes the earlier version of a name. The empty name stands for `.`.
     fn remove_earlier_version(&mut self, name: &Path) -> io::Result<()> {
         let Some(top) = name.iter().next() else {
+            // `.` is replaced, so everything is removed except for the names that were sent separately.
             let names = fs::read_dir(self.root)?.map(|entry| Ok(entry?.file_name()));
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
             names.retain(|name| !self.separately_sent.contains(name));

@@ -3,8 +3,11 @@
 //!
 //! Suppose that a handler runs the steps `north` and `south` concurrently, and `south` ends first. Then `south` gets
 //! the number 1 and `north` the number 2. Workers pass outcomes to a handler in this order, so every attempt sees
-//! parallel branches finish in the same way. A worker that has cached the steps up to some number also needs to read
-//! only the later ones.
+//! parallel branches finish in the same way. The number is the field `end_order`, which is zero until it is assigned.
+//!
+//! The numbers also save reads. Each response has a `StepCursor`, with the greatest number and a hash of all numbered
+//! steps. A worker caches the steps, and sends the cursor with its next query. If the hash still matches, the response
+//! leaves out the steps that the worker has.
 //!
 //! # Invariants
 //!
@@ -51,24 +54,32 @@ impl Tasks {
         if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
             let next = self.workflows.last_end(task).saturating_add(1);
             self.workflows.edit(task, name, |stored| stored.record.end_order = next);
-            // If the step is a wait that has just taken a signal, no code has seen that signal yet (see `withdrawals`).
-            self.note_unreceived(task, name, false);
+            // If the step is a wait that has just taken a signal, record that no code has seen that signal yet. If the
+            // handler never reaches the wait, the signal can then still be passed to another one.
+            let is_suspended = false;
+            self.note_unreceived(task, name, is_suspended);
         }
     }
 
+    /// Returns the steps that a worker lacks, if it has read those of the cursor `known`.
     pub(crate) fn query_new_steps(&self, query: &StepQuery, known: StepCursor) -> Result<NewSteps, Refused> {
         let (recomputed, cursor) = self.workflows.cursors(query.task, known.last_end);
         // If the steps that the worker has read still have the same hash, they are left out of the response.
         let is_partial = known.last_end > 0 && recomputed == known;
-        // The *losers* of a step are the steps that it has beaten in a race (see `wins`). The hash does not cover them,
-        // so a known step is sent again if it may have got further losers since the worker read it (`won_after`).
         let is_new = |StoredStep { record, .. }: &StoredStep| {
-            !is_partial || !(1..=known.last_end).contains(&record.end_order) || record.won_after >= known.last_end
+            let was_read = (1..=known.last_end).contains(&record.end_order);
+            // A step also records its *losers*, the steps that it has beaten in a race such as `select!`. The hash does
+            // not cover them. `won_after` is the greatest end order of the task when they last changed, so it shows
+            // whether that may have happened after the worker's read.
+            let may_have_new_losers = record.won_after >= known.last_end;
+            !is_partial || !was_read || may_have_new_losers
         };
         let page = self.page_of_steps(query, is_new, |record| self.with_small_children(record, query))?;
         Ok(NewSteps { page, is_partial, cursor })
     }
 
+    /// Adds the children of an ended step with their inputs and results, if the query asks for values and they take at
+    /// most `MAX_INLINE_CHILD` bytes together. The children of a step are stored as the members of a job.
     fn with_small_children(&self, mut record: StepRecord, query: &StepQuery) -> StepRecord {
         if let Some(children) = record.children.as_ref().filter(|_| query.with_values && record.outcome.is_some()) {
             record.small_children = self.small_members(children.job, MAX_INLINE_CHILD).unwrap_or_default();

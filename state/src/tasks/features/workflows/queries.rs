@@ -1,8 +1,13 @@
 //! Responses to queries about steps, and about paused tasks.
 //!
 //! Workers read the steps of a task to skip those that have finished, and users read them with `tenure task steps`.
-//! Both get `StepRecord`s: the stored record, plus fields that are computed here for the response. The *standing* of a
-//! task says whether it sleeps, is paused or is closing.
+//! Both get `StepRecord`s: the stored record, plus fields that are computed here for the response. `view_of_step` adds
+//! the fields that follow from the step itself, and `page_of_steps` those that depend on other steps.
+//!
+//! Several of the latter tell an operator what a replay of a dead task would do: which steps it would run again, and
+//! which it would keep. The same forecast for the steps of the task's children is called a *preview*.
+//!
+//! The children of a step are stored as the members of a job, so the code asks `self.jobs` about them.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -50,10 +55,11 @@ impl State {
     #[doc(hidden)]
     pub fn capacity_for_steps(&self) -> Capacity {
         let steps = self.tasks.workflows.bytes();
-        // Steps are checked against a raised quota: twice the configured one, which `with_results` returns in bytes. It
-        // is wrapped in a `Quota` again, so that `for_backlog` can take the seven eighths that tasks may use.
+        // Tasks may normally use seven eighths of the quota (`for_backlog`). For steps, that share is taken of twice
+        // the quota (`with_results`), the same raised limit up to which the results of accepted tasks are stored.
         let limit = Quota(self.quota.with_results()).for_backlog();
-        Resource::Steps.at(steps, limit.saturating_sub(self.tasks.bytes() - steps))
+        let other_task_bytes = self.tasks.bytes() - steps;
+        Resource::Steps.at(steps, limit.saturating_sub(other_task_bytes))
     }
 }
 
@@ -87,8 +93,8 @@ impl Tasks {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
             record.is_repeated_by_replay = is_repeated(&stored.record);
             record.is_discarded_failure = discarded_failures.contains(&record.name);
-            // A wait is *unreceived* if it has no signal yet, or if no code can have acted on its signal. An attempt
-            // that does not reach such a wait should withdraw it (see `withdrawals`).
+            // A wait for a signal is *unreceived* if it has no signal yet, or if no code can have acted on its signal.
+            // An attempt that does not reach such a wait should withdraw it, so that another wait can take the signal.
             record.is_unreceived = record.can_withdraw
                 && record.is_unreceived_at(last_reached, self.records[&query.task].record().attempts);
             record.failed_undos_in_children = failed_undos.get(record.name.as_str()).cloned().unwrap_or_default();
@@ -127,10 +133,12 @@ impl Tasks {
             can_withdraw: self.is_withdrawable(task, &stored.record),
             ..stored.record.clone()
         };
+        // If an ended step has exactly one child, and that child is small, the response includes it with its result.
         if with_value && record.outcome.is_some() && self.version >= Version::V9 {
             let single = record.children.as_ref().filter(|children| children.total == 1);
             record.only_child = single.and_then(|it| self.first_member(it.job, MAX_INLINE_CHILD)).map(Box::new);
         }
+        // Without `with_value`, the details of an error are dropped, and only the length of a value is reported.
         record.error_detail.take_if(|_| !with_value);
         if let Some(StepOutcome::Value(value)) = &mut record.outcome {
             record.value_bytes = value.len() as u64;
@@ -168,6 +176,7 @@ impl Tasks {
         details.is_closing = self.workflows.is_closing(details.task);
         details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
         // A *halted* task is paused until a client resumes it. Other paused tasks are tried again automatically.
+        // `standings` has the state of each task that sleeps, is paused or is closing.
         details.needs_resume =
             matches!(self.workflows.standings.get(&details.task), Some(SuspensionState::Halted { .. }));
     }

@@ -30,7 +30,8 @@ class LocalLoop:
     def finish(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Run a coroutine in this loop, block until it ends, and return its value."""
         self._loop = self._loop or asyncio.new_event_loop()
-        if self._loop.is_running():  # A child runs in a thread while its parent is busy.
+        if self._loop.is_running():
+            # Another thread is running the loop, for example for the parent of this child task.
             return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         if asyncio._get_running_loop() is None:
             return self._loop.run_until_complete(coroutine)
@@ -53,7 +54,10 @@ def finish_alone(coroutine: Coroutine[Any, Any, Any]) -> Any:
 def waiting_tasks(attempt: Attempt) -> Iterator[asyncio.Task[Any]]:
     """Yield the asyncio tasks that wait in the context of an attempt. The loop may also have tasks of the test."""
     for task in asyncio.all_tasks():
-        if any(context.get(CURRENT) is attempt for _, context in callbacks_of(getattr(task, "_fut_waiter", None))):
+        # A waiting task adds a callback to the future that it awaits, which asyncio keeps in `_fut_waiter`. That
+        # callback carries the task's context, in which the variable `CURRENT` names the attempt.
+        awaited = getattr(task, "_fut_waiter", None)
+        if any(context.get(CURRENT) is attempt for _, context in callbacks_of(awaited)):
             yield task
 
 

@@ -1,8 +1,11 @@
 //! Signals that a handler cannot read (W21 in `docs/internals/rules.md`).
 //!
-//! Suppose that a handler expects a number, and a client sends a string. The task pauses, and the signal is **unread**.
-//! During the pause, its wait behaves as if it were open: a client can send another value or skip the wait, and the
-//! timeout still applies. Until then the value stays, because the next deployment may be able to read it.
+//! Suppose that a handler waits for a signal with a number, and a client sends a string. The *wait*, which is the step
+//! that receives the signal, stores the string as its outcome. The handler cannot decode it, so the task pauses, and
+//! `note_unread` marks the signal as **unread**. The value stays, because the next deployment may be able to read it.
+//!
+//! During the pause, the wait behaves as if it had no signal yet. A client can send another value (`replace_unread`) or
+//! skip the wait, and the timeout still applies (`drop_unread`).
 //!
 //! # Invariants
 //!
@@ -19,8 +22,9 @@ use crate::version::Version;
 use crate::{Refused, Step};
 
 impl Tasks {
-    /// Marks the signal of the step at which an attempt pauses as unread, and returns the timeout of its wait. Does
-    /// nothing if the step has no signal, or if a later step depends on it.
+    /// Marks the signal of the step at which an attempt pauses as unread, and returns the time at which its wait
+    /// times out, if it does. Does nothing if the step has no signal, if a later step depends on it, or before cluster
+    /// version 9.
     pub(in crate::tasks::features::workflows) fn note_unread(
         &mut self,
         task: TaskId,
@@ -42,11 +46,13 @@ impl Tasks {
     pub(in crate::tasks::features::workflows) fn unread_wait(&self, task: TaskId, name: &str) -> Option<StoredStep> {
         let wait = self.workflows.step(task, &self.workflows.pause_of(task)?.step)?;
         let is_named = wait.record.name == name || wait.record.winner.as_deref() == Some(name);
+        // `unread_by` is the number of the attempt that could not decode the signal. It must be the latest attempt.
         let is_unread = wait.record.unread_by == Some(self.records[&task].record().attempts);
         (is_named && is_unread).then(|| StoredStep::clone(wait))
     }
 
-    /// Replaces an unread signal by another value, and ends the pause.
+    /// Replaces an unread signal by another value, and ends the pause. Sending the same value again changes nothing.
+    /// The parameter `step` is the context of the command that is being applied, and not a step of the task.
     pub(in crate::tasks::features::workflows) fn replace_unread(
         &mut self,
         target: TargetStep<'_>,
@@ -76,7 +82,8 @@ impl Workflows {
         // A step follows the wait if it began after the signal was available. At equal times, their order decides.
         let readable_at = (wait.began.max(wait.ended), wait.position());
         let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > readable_at;
-        // If the previous attempt could not read the signal either, the check has been made already.
+        // If the previous attempt could not read the signal either, this check has found no such step already.
+        // Otherwise all steps are searched: every name comes after the empty one.
         wait.unread_by != Some(attempt - 1) && self.steps_after(task, "").any(|stored| follows(&stored.record))
     }
 }
