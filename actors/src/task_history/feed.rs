@@ -3,6 +3,10 @@
 //! The replica adds *news*, such as a task that has finished or a client's search. The node adds *orders*, which are
 //! functions that work on the files. The thread takes everything that is queued as one batch. If it falls too far
 //! behind, news are dropped, and the history has a gap there.
+//!
+//! The replica calls `fill`, the node calls `order`, and the thread calls `take`. The feed also stores a function of
+//! the node (`PageCompleter`) that asks other nodes for the tasks in such gaps. The thread's response to a search
+//! passes through it, in `complete`.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -22,6 +26,7 @@ pub(crate) struct HistoryFeed(Arc<SharedFeedBatch>);
 #[derive(Default)]
 struct SharedFeedBatch {
     batch: Mutex<FeedBatch>,
+    /// Wakes the thread when the batch should not wait any longer.
     is_urgent: Condvar,
     completion: OnceLock<PageCompleter>,
 }
@@ -41,6 +46,7 @@ pub(super) struct FeedBatch {
     pub(super) is_last: bool,
     /// The memory that the news take, in bytes.
     bytes: usize,
+    /// The number of searches among the news.
     searches: usize,
 }
 
@@ -99,6 +105,7 @@ impl HistoryFeed {
         }
     }
 
+    /// Sets the function that `complete` uses. Only the first call has an effect.
     pub(super) fn complete_with(&self, completion: PageCompleter) {
         drop(self.0.completion.set(completion));
     }
@@ -122,7 +129,9 @@ impl HistoryFeed {
         let mut waiting = self.0.batch.lock();
         self.0.is_urgent.wait_while_for(&mut waiting, |batch| !batch.is_urgent(), INTERVAL);
         let mut batch = std::mem::take(&mut *waiting);
+        // The position and `is_last` also apply to the next batch.
         (waiting.position, waiting.is_last) = (batch.position, batch.is_last);
+        // If tasks were dropped, a last item tells the thread to record the gap.
         batch.news.extend(batch.dropped.map(|mark| vec![TaskNews::Skipped(mark, GapCause::Overload)]));
         batch
     }

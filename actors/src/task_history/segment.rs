@@ -1,14 +1,16 @@
-//! A segment: one file of the task history. It has a *head*, which summarises the file, and one record for each
-//! finished task. A *mark* is a position in the sequence of all finished tasks. `docs/internals/storage.md` describes
-//! the format.
+//! A segment: one file of the task history. `docs/internals/storage.md` describes the format.
 //!
-//! The history divides the finished tasks into classes, and a *series* is the sequence of segments for one class (see
-//! `series`). Each record has a checksum. A *chain* is a run of consecutive intact records, so a file with damage in
-//! the middle has several chains.
+//! The history keeps a separate *series* of files for each class of tasks, such as the dead tasks. A file begins with a
+//! *head*, the type `Segment`, which summarises the file so that a search can skip it. One record for each task
+//! follows.
 //!
-//! The type `Segment` is the head. The module `frames` encodes the head and the records with their checksums, and a
-//! *body* is a record without that framing. The `serial` of a mark is its number in the sequence, and the `place` of a
-//! chain is its range of bytes.
+//! All finished tasks are numbered in the order in which they finish, and a `Mark` is a position in that order, with
+//! the number in `serial`. For example, a segment of dead tasks with the marks 100 and 200 has the dead ones among the
+//! tasks 101 to 200.
+//!
+//! The module `frames` stores the head and each record with a checksum, and a *body* is a record without that framing.
+//! A `Chain` is a run of consecutive intact records, and its `place` is its range of bytes. So a file with damage in
+//! the middle has several chains. `repaired` handles damaged records, and `rebuild` handles a damaged head.
 //!
 //! # Invariants
 //!
@@ -68,9 +70,11 @@ impl Segment {
     /// file's name. The age of the segment restarts at zero.
     pub(super) fn rebuild(path: &Path, after: u64, now: ClusterTime) -> io::Result<Option<Self>> {
         let mut head = Self::new(ClusterId::NONE, Mark::default(), GapCause::Damage, now);
+        // The length and the last serial number are unknown, so `u64::MAX` stands for both.
         let records = Self { len: u64::MAX, ..head }.read_records(path)?;
         let chains = frames::chains(&records, after, u64::MAX);
         let (Some(first), Some(last)) = (chains.first(), chains.last()) else { return Ok(None) };
+        // Adding the tasks restores the ranges of dates and ids. The encoded records are not needed.
         for task in frames::tasks(chains.iter().flat_map(|chain| chain.bodies.iter().copied())) {
             head.add(&task, now, &mut Vec::new());
         }
@@ -168,6 +172,7 @@ fn is_bad_sector(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
 }
 
+/// Extends a range to include a value. The first value replaces the range.
 fn widen<T: Copy + Ord>(range: &mut (T, T), value: T, is_first: bool) {
     *range = if is_first { (value, value) } else { (range.0.min(value), range.1.max(value)) };
 }

@@ -33,14 +33,21 @@ impl Founding {
     #[must_use]
     pub fn waits_for(&self) -> Option<BootstrapWait> {
         let address = |position: usize| self.config.list[position].clone();
+        // `remaining` returns the positions in the join list, without those that an operator has excluded. The first of
+        // them belongs to the founder.
         let first = self.remaining().next();
+
+        // This node has accepted the initial state of a cluster. If it is a voter there, it waits for the other voters.
         if let Some(genesis) = &self.genesis {
             let founder = first.filter(|_| !self.is_founder()).map(address);
             return genesis.voters.contains(&self.config.node).then_some(BootstrapWait::Majority { founder });
         }
+        // A cluster with the same name is known to exist.
         if self.exists {
             return Some(BootstrapWait::Master);
         }
+
+        // No cluster exists yet. The founder waits for answers, and all other nodes wait for the founder.
         let first = first?;
         if !self.is_founder() {
             return Some(BootstrapWait::Founder(address(first)));
@@ -52,6 +59,7 @@ impl Founding {
 
     /// Returns true if the node at this position of the join list has done what this founder currently asks of it.
     fn has_answered(&self, position: usize) -> bool {
+        // `resolved` has the id of the node at each address that a link has reached.
         let Some(node) = self.resolved.get(&position) else { return false };
         // A founder first asks all nodes to promise its ballot (`bid`), and `clean` lists the nodes that have. It then
         // asks the initial voters to accept its genesis (`proposal`), and `confirmed` lists the nodes that have.

@@ -1,15 +1,18 @@
-//! The candidates: the state of the workers during one placement, which is one pass that assigns ready tasks to
-//! workers.
+//! The master's view of the workers during one *placement*, which is one pass that assigns ready tasks to workers.
 //!
-//! A worker's *offer* lists its task types (kinds), labels, slots and resources, and its *ledger* lists its attempts.
-//! The *index of offers* sorts the workers into groups (`OfferGroup`) by what they offer, and ranks them by load.
+//! Suppose that three tasks are ready, and a worker has two free slots. After the placement has given it two tasks, it
+//! must count the worker as full, although the master's lasting tables do not show these grants yet. `Candidates` keeps
+//! this count.
 //!
-//! A placement reads that index but does not change it. Instead, `examine` creates a `Candidate`, the placement's own
-//! record of a worker, and `take` counts each new grant there. A `WorkerSearch` finds the best worker for a task.
+//! The lasting tables are in `ClusterView`, and a placement only reads them. For each worker they have its offer, and
+//! its `ledger`, the list of its attempts. They also have the *index of offers*, which groups the workers by what they
+//! offer (`OfferGroup`) and orders them by load (`LoadRank`).
 //!
-//! A worker's resources are *spare* if no attempt holds them and no earmark reserves them; a *gap* is the spare
-//! resources of one worker. A *suspect* is a task that may have killed its earlier workers. Its *trial* is the first
-//! part of its next run, on a worker where nothing else starts.
+//! When the placement first looks at a worker, `examine` builds a `Candidate` from these tables. For each task, a
+//! `WorkerSearch` finds the best worker, and `take` then counts the grant in that worker's `Candidate`.
+//!
+//! A worker's resources are *free* if no attempt holds them. They are *spare* if they are also not reserved for a
+//! waiting task by an earmark. A *gap* is the spare resources of one worker.
 //!
 //! # Invariants
 //!
@@ -47,14 +50,16 @@ pub(super) struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    /// Returns the GPUs of a known worker, if a grant for these requirements would name specific GPUs. They come from
-    /// the worker's last `Hello`, because the log learns too late for the next grant which GPUs are taken.
+    /// Returns the GPUs of a known worker, if a grant for these requirements would name specific GPUs, which needs
+    /// cluster version 9. The list comes from the worker's last `Hello`. The offer in the replicated state shows too
+    /// late which GPUs are taken.
     pub(super) fn gpus_for(&self, node: NodeId, requirements: &Requirements) -> Option<&GpuOffer> {
         let names_gpus = requirements.resources.gpus > 0 && self.live_tasks.version() >= Version::V9;
         self.workers[&node].offer.gpus.as_deref().filter(|_| names_gpus)
     }
 
-    /// Returns the number of attempts on a worker that began less than [`SETTLED`] ago, or are about to begin.
+    /// Returns the number of attempts on a worker that began less than [`SETTLED`] ago, or are about to begin. If
+    /// the worker dies, these attempts are the likely cause.
     pub(super) fn count_new(&self, node: NodeId) -> usize {
         let Some(worker) = self.workers.get(&node) else { return 0 };
         let settled = worker.ledger.iter().filter(|it| it.is_granted() && it.since + SETTLED <= self.now);
@@ -65,6 +70,7 @@ impl ClusterView<'_> {
 /// The workers that may get tasks, including the changes that this placement has made.
 pub(super) struct Candidates<'a> {
     cluster: ClusterView<'a>,
+    /// The workers that this placement has looked at. For all other workers, the index of offers is still accurate.
     examined: BTreeMap<NodeId, Box<Candidate<'a>>>,
     /// The number of workers that can take another task.
     free: usize,
@@ -72,7 +78,8 @@ pub(super) struct Candidates<'a> {
     gaps: Vec<(&'a OfferGroup, LargestGaps)>,
     /// True if workers whose slots are divided among task types get no tasks.
     pub(super) skips_shared: bool,
-    /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists.
+    /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists, because
+    /// the workers would gain capacity (see the invariant).
     pub(super) may_prefetch: bool,
     /// The capacity of the jobs to start further tasks.
     pub(super) jobs: JobRoom<'a>,
@@ -94,9 +101,12 @@ pub(super) struct Candidate<'a> {
     pub(super) resource_holders: ResourceHolders<'a>,
     /// The resources that no attempt holds.
     pub(super) free: Resources,
+    /// The part of `free` that is not reserved for a waiting task.
     pub(super) spare: Spare<'a>,
+    /// The tasks that are kept away from this worker while it tests a suspect, a task that may have killed its earlier
+    /// workers.
     pub(super) isolation: Isolation,
-    /// True if the worker has said that it is full.
+    /// True if the worker has returned an attempt without starting it. It gets no task until its next report.
     is_full: bool,
     /// True if the worker has got a task in this placement.
     pub(super) has_new_grant: bool,
@@ -155,14 +165,17 @@ impl<'a> Candidates<'a> {
         self.free > 0
     }
 
-    /// Returns a sample of the offers of workers that can take a task. The caller uses it to find the ready tasks that
-    /// some worker could run, and finds the same tasks as it would with all such offers.
+    /// Returns the offers of some workers that can take a task.
+    ///
+    /// The caller looks up the ready tasks that match these offers. The lookup uses only a task's type and its first
+    /// label, so one worker for each such pair finds the same tasks as all workers would.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
         let index = self.cluster.workers.offers();
         let has_room = |node: &NodeId| self.examined.get(node).is_none_or(|candidate| candidate.has_room());
+        // `needs` has one entry for each pair of task type and first label that ready tasks ask for.
         let needs: Vec<&Requirements> = self.cluster.live_tasks.searched_requirements().take(self.free).collect();
-        // Take the shorter list: one free worker for each pair of kind and first label that ready tasks ask for, or all
-        // free workers.
+        // If there are fewer pairs than free workers, take one free worker for each pair (`free_with_beginning` lists
+        // the workers that offer it). Otherwise it is cheaper to take all free workers.
         let sample: BTreeSet<NodeId> = if needs.len() < self.free {
             needs
                 .into_iter()
@@ -202,7 +215,7 @@ impl<'a> Candidates<'a> {
         candidate.offer.is_busy_at(candidate.load)
     }
 
-    /// Gives a worker no further tasks, so that a suspect can run there in isolation.
+    /// Gives a worker no further tasks, so that a suspect can run there in isolation. `trial` describes that run.
     pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
         if self.cluster.workers.offers().offer(node).is_some() {
             self.free -= usize::from(self.examine(node).has_room());
@@ -215,6 +228,7 @@ impl<'a> Candidates<'a> {
     pub(super) fn open_extra_slot(&mut self, node: NodeId) {
         let candidate = self.examine(node);
         let had_room = candidate.has_room();
+        // Lower the counted load until one slot appears to be free.
         candidate.load = candidate.load.min(candidate.offer.capacity() as usize - 1);
         self.free += usize::from(!had_room && candidate.has_room());
     }
@@ -273,9 +287,11 @@ impl<'a> Candidate<'a> {
 
     /// Returns the load rank of the worker, if it has a slot for this kind.
     pub(super) fn check_slot(&self, kind: &str, may_prefetch: bool) -> Result<LoadRank, Unfit> {
+        // `unless` returns this reason as an error if its argument is false.
         Unfit::HANDED_BACK.unless(!self.is_full)?;
-        let closed = self.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
-        let load_rank = LoadRank::new(self.node, self.load, self.offer, closed, self.is_at_master);
+        // These are the nesting depths at which the worker accepts no further task.
+        let closed_depths = self.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
+        let load_rank = LoadRank::new(self.node, self.load, self.offer, closed_depths, self.is_at_master);
         load_rank.filter(|it| (may_prefetch || !it.is_busy) && self.room.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
     }
 
@@ -284,9 +300,11 @@ impl<'a> Candidate<'a> {
         if self.free.covers(asked) {
             return Ok(());
         }
+        // The reason tells whether waiting parents must end before these resources can become free.
         Err(if self.offer.needs_parents_to_end(asked) { Unfit::PARENTS } else { Unfit::IN_USE })
     }
 
+    /// Returns true if the worker can take another task, either in a free slot or as a prefetched one.
     fn has_room(&self) -> bool {
         !self.is_full && self.isolation.bars_all.is_none() && self.load < self.offer.max_load()
     }

@@ -1,15 +1,20 @@
 //! The slots that the waiting handlers of a worker lend (D17 in `docs/internals/rules.md`).
 //!
-//! A handler that waits for another task is called a *parent*. It lends its slot, because otherwise a worker full of
-//! parents could never run their children. The slot goes only to tasks of other *depths*, that is, other levels of
-//! nesting, so that it does not just admit the next parent (D40).
+//! Suppose that a worker has four slots, and 1,000 tasks are ready, each of which submits a child and waits for it. A
+//! handler that waits for another task is called a *parent*. Four parents would fill the worker, and their children
+//! could never run. So a parent lends its slot while it waits.
 //!
-//! But a parent may depend on any task, for example on one that writes a key. So if a slot stays idle, one parent after
-//! another becomes **overdue**, and then lends to any task until its attempt ends (D41). Until then, its loan is
-//! **bounded**.
+//! If any task could use the lent slot, it would only admit the next of the 1,000 parents. So at first the loan is
+//! *bounded*: the slot goes only to tasks of other depths, that is, other levels of nesting (D40).
 //!
-//! A resource holder keeps its memory or devices while it waits, so admitting more of them risks a deadlock. That
-//! therefore happens only after a long [`Stall`] (M14).
+//! But a parent may also depend on a task of its own depth, for example on one that writes a key. So if a slot stays
+//! idle, one parent after another becomes *overdue*, and then lends to any task until its attempt ends (D41). `Loans`
+//! tracks the loans, and decides when the next parent is overdue.
+//!
+//! `Stall` is a separate clock for parents that keep memory or devices while they wait (resource holders). The master
+//! admits a further such task only if it leaves a *margin* of those resources for their children. But a parent may be
+//! waiting for the very task that this rule delays. So the worker's offer reports a long wait, and the master then
+//! relaxes the rule (M14).
 //!
 //! # Invariants
 //!
@@ -35,11 +40,13 @@ pub(super) struct Loans {
     parents: BTreeSet<(Depth, Fence)>,
     /// The attempts in `parents` that are not overdue.
     bounded: BTreeSet<Fence>,
-    /// The attempts that have ever waited for tasks, each with true if it is overdue.
-    known: BTreeMap<Fence, bool>,
-    /// The time since which `known` is not empty and no further parent has become overdue.
-    since: Option<Nanos>,
-    /// The time since which a slot is idle beside a bounded loan, and no deeper attempt has started.
+    /// The running attempts that have ever waited for tasks. The value is true if the attempt is overdue.
+    ever_waited: BTreeMap<Fence, bool>,
+    /// The time at which the last parent became overdue, or at which `ever_waited` got its first entry, whichever is
+    /// later. `None` while `ever_waited` is empty.
+    interval_start: Option<Nanos>,
+    /// The time since which a slot has been idle while a bounded loan exists. This clock restarts when a deeper attempt
+    /// starts, and when a parent becomes overdue.
     idle_since: Option<Nanos>,
     pub(super) stall: Stall,
 }
@@ -59,14 +66,14 @@ impl Loans {
     /// Records the loan of a running attempt.
     pub(super) fn set(&mut self, fence: Fence, depth: Depth, loan: Loan) {
         let is_parent = loan == Loan::ToChildren;
-        // The lookup also adds a new parent to `known`, as not yet overdue.
-        let is_bounded = is_parent && !*self.known.entry(fence).or_default();
+        // The lookup also adds a new parent to `ever_waited`, as not yet overdue.
+        let is_bounded = is_parent && !*self.ever_waited.entry(fence).or_default();
         set_member(&mut self.lent, fence, loan != Loan::None);
         set_member(&mut self.parents, (depth, fence), is_parent);
         set_member(&mut self.bounded, fence, is_bounded);
     }
 
-    /// Records that an attempt has started below a waiting parent.
+    /// Records that an attempt has started that is deeper than a waiting parent.
     pub(super) fn on_child(&mut self) {
         self.idle_since = None;
     }
@@ -74,39 +81,42 @@ impl Loans {
     /// Forgets an attempt that no longer runs.
     pub(super) fn on_end(&mut self, fence: Fence, depth: Depth) {
         self.set(fence, depth, Loan::None);
-        self.known.remove(&fence);
+        self.ever_waited.remove(&fence);
     }
 
     /// Makes the oldest parent overdue if its time has come. `is_idle` is true if the worker has a free slot.
     pub(super) fn on_time(&mut self, now: Nanos, is_idle: bool) {
-        self.note(now, is_idle);
+        self.update_clocks(now, is_idle);
         if self.next_deadline() <= now
             && let Some(oldest) = self.bounded.pop_first()
         {
-            self.known.insert(oldest, true);
-            (self.since, self.idle_since) = (None, None);
-            self.note(now, is_idle);
+            self.ever_waited.insert(oldest, true);
+            (self.interval_start, self.idle_since) = (None, None);
+            self.update_clocks(now, is_idle);
         }
     }
 
     /// Returns true if this attempt has ever waited for tasks.
     pub(super) fn is_parent(&self, fence: Fence) -> bool {
-        self.known.contains_key(&fence)
+        self.ever_waited.contains_key(&fence)
     }
 
-    /// Starts or stops the two clocks, `since` and `idle_since`.
-    fn note(&mut self, now: Nanos, is_idle: bool) {
+    /// Starts or stops the two clocks, `interval_start` and `idle_since`.
+    fn update_clocks(&mut self, now: Nanos, is_idle: bool) {
         let is_slot_idle = is_idle && !self.bounded.is_empty() && !is_on(Bug::LendsOnlyToChildren);
-        self.since = (!self.known.is_empty()).then_some(self.since.unwrap_or(now));
+        self.interval_start = (!self.ever_waited.is_empty()).then_some(self.interval_start.unwrap_or(now));
         self.idle_since = is_slot_idle.then_some(self.idle_since.unwrap_or(now));
     }
 
-    /// Returns the time at which the next parent is overdue: after one pause with an idle slot, or after `BUSY_PAUSES`
-    /// pauses if children keep using that slot. The pause grows with the number of overdue parents.
+    /// Returns the time at which the next parent is overdue.
+    ///
+    /// That is when a slot has been idle for one `delay`. Short children may keep restarting that clock, so the parent
+    /// is also overdue if a slot is idle `BUSY_DELAYS` times that long after `interval_start`.
     pub(super) fn next_deadline(&self) -> Nanos {
-        let Some((since, idle_since)) = self.since.zip(self.idle_since) else { return Nanos::NEVER };
-        let pause = PAUSE * (1 + count(&self.parents) - count(&self.bounded));
-        (idle_since + pause).min(since + pause * BUSY_PAUSES)
+        let Some((interval_start, idle_since)) = self.interval_start.zip(self.idle_since) else { return Nanos::NEVER };
+        // The delay grows with the number of overdue parents, which are the parents that are not in `bounded`.
+        let delay = FIRST_DELAY * (1 + count(&self.parents) - count(&self.bounded));
+        (idle_since + delay).min(interval_start + delay * BUSY_DELAYS)
     }
 
     /// Returns the least depth of the attempts that wait for tasks.
@@ -131,20 +141,21 @@ impl Loans {
 }
 
 impl Stall {
-    /// Follows a step of the worker. `is_waiting` is true if one of its running resource holders waits for tasks.
+    /// Updates the clock in a step of the worker. `is_waiting` is true if one of its running resource holders waits for
+    /// tasks. The clock restarts if the list of resource holders has changed.
     pub(super) fn follow(&mut self, now: Nanos, resource_holders: Vec<Fence>, is_waiting: bool) {
         let passed = now.since(self.last_step.unwrap_or(now));
         let waited = if resource_holders == self.resource_holders { self.waited + passed } else { Duration::ZERO };
         *self = Self { resource_holders, waited, last_step: is_waiting.then_some(now) };
     }
 
-    /// Returns the number of resource holders, if they have waited so long that a further child needs no *margin*. The
-    /// margin is memory or devices that the master otherwise keeps free for the children of a resource holder.
+    /// Returns the number of resource holders, if they have waited so long that the next one needs no margin.
     pub(super) fn count(&self) -> Option<u32> {
         (self.waited >= STALL_AFTER).then_some(self.resource_holders.len() as u32)
     }
 
-    /// Returns true if they have waited so long that no task needs a margin.
+    /// Returns true if the resource holders have waited twice that long. The next one may then also borrow from tasks
+    /// of its own depth. This is independent of the overdue parents of `Loans`.
     pub(super) fn is_overdue(&self) -> bool {
         self.waited >= STALL_AFTER * 2
     }
@@ -167,13 +178,13 @@ pub const LENT_MAX: u32 = 16_384;
 
 /// The time for which a slot must be idle before the first parent is overdue. Each further parent waits this much
 /// longer than the previous one.
-const PAUSE: Duration = Duration::from_secs(1);
+const FIRST_DELAY: Duration = Duration::from_secs(1);
 
 /// The time after which waiting resource holders are stalled.
 const STALL_AFTER: Duration = Duration::from_secs(300);
 
-/// The number of pauses after which a parent is overdue although deeper tasks keep using the idle slot.
-const BUSY_PAUSES: u32 = 60;
+/// The number of delays after which a parent is overdue although deeper tasks keep using the idle slot.
+const BUSY_DELAYS: u32 = 60;
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,8 @@
 //! The records of actors in a snapshot image.
 //!
-//! An image is the replicated state as a sequence of records. A *letter* is a message in a mailbox.
+//! An image is the replicated state as a sequence of records. To write a snapshot, `into_items` turns the tables of the
+//! actors into such records. To load one, the reader passes each record to `restore`, and then checks `is_complete`.
+//! A *letter* is a message in a mailbox.
 
 use std::sync::Arc;
 
@@ -26,11 +28,16 @@ pub(crate) enum ActorItem {
     Mailbox(ActorId, Mailbox),
     Reply(MessageId, Reply),
     Timer(ActorId, Arc<str>, Timer),
+    /// A dead letter, with the type of its actor.
     Dead(SetId, DeadLetter),
+    /// Additional facts about a letter, such as its origin.
     Note(MessageId, Note),
+    /// An actor that waits for the answer to a message, or for the end of a task.
     Wait(WaitId, Wait),
     Holdover(ActorId, Holdover),
+    /// The last report that a singleton has not started, or that a sharded actor is stuck.
     FailedStart(SetId, FailedStart),
+    /// The name of the actor's method that has given a reply.
     Method(MessageId, Method),
 }
 
@@ -86,6 +93,7 @@ impl Actors {
     }
 
     /// Returns true if a mailbox agrees with the letters that were restored for it, and is within its bounds.
+    /// `takeovers` counts the hosts that have taken over its first letter from an earlier host.
     fn fits(&self, actor: &ActorId, Mailbox { len, takeovers: (takeovers, _), .. }: Mailbox) -> bool {
         self.letters_of(actor).count() == len as usize && takeovers <= MAX_TAKEOVERS
     }

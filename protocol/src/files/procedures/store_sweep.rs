@@ -1,6 +1,13 @@
 //! The sweep of the output store, in which the master deletes the objects that are not needed any more. It lists the
 //! objects page by page, reads the records of their tasks and uploads, and deletes the objects without a record.
 //!
+//! The sweep is a `Procedure`: it performs no I/O, but returns one request at a time, and `resume` gets the response.
+//! Each page takes three requests, and then a sleep, after which `begin` is called for the next page:
+//!
+//! 1. `begin` asks for a page of objects. The sweep ends if there is none.
+//! 2. `resume` gets `Objects`, and asks which of their tasks and uploads still have records.
+//! 3. `resume` gets `Records`, and asks to delete the other objects. The response to that is `Done`.
+//!
 //! # Invariants
 //!
 //! * An object is deleted only after a linearizable read has not found its task or upload. The record is created before
@@ -17,9 +24,10 @@ pub(in crate::files) struct StoreSweep {
     /// The number that distinguishes this listing of the store from the listings of other sweeps.
     listing: u64,
     is_first_page: bool,
+    /// True for the master's periodic sweep, which pauses between pages.
     is_routine: bool,
     page: Vec<StoredObject>,
-    /// The pause after the last page.
+    /// The pause before the next page.
     pause: Duration,
 }
 
@@ -53,6 +61,8 @@ impl Procedure for StoreSweep {
             }
             Response::Records(records) => {
                 let (kept, needless): (Vec<_>, _) = self.page.drain(..).partition(|it| records.contains(it.id));
+                // Only the objects that stay add to the pause. So a store full of needed objects causes few reads,
+                // while needless objects are deleted quickly.
                 self.pause = if self.is_routine { PAUSE_PER_KEPT * kept.len() as u32 } else { Duration::ZERO };
                 Next::Ask(Request::DeleteObjects(needless))
             }

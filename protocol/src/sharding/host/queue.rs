@@ -18,7 +18,8 @@ pub(super) struct QueuedBatch {
     pub(super) id: u64,
     /// The size of all its messages, in bytes.
     pub(super) size: usize,
-    /// The number of nested handlers that wait for it; see `shard`.
+    /// The greatest depth of its calls, and of the calls behind it at the sender. A call from outside of an actor has
+    /// the depth zero, and a call from a handler is one deeper than the message that is being handled.
     pub(super) depth: u8,
     /// True if the sender uses the older protocol: it can only send the whole batch again, and cannot read the newer
     /// responses.
@@ -41,6 +42,7 @@ pub(super) struct WaitingMessage {
 }
 
 impl QueuedBatch {
+    /// Queues a batch that has just arrived. `callers` is `None` if the sender uses the older protocol.
     pub(super) fn new(now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) -> Self {
         let (size, is_indivisible) = (batch.size().max(1), callers.is_none());
         let Callers { depth, timeouts } = callers.unwrap_or_default();
@@ -104,16 +106,19 @@ impl QueuedBatch {
     }
 
     /// Returns the response that tells the sender what has become of each message. `is_moving` is true if the shard is
-    /// moving to another host. A batch of which no message was taken gets a plain `Retry`. But if the shard is moving
-    /// and the sender can read `Settled`, it gets that response, which also reports the move.
+    /// moving to another host.
     pub(super) fn settle(self, is_moving: bool) -> Response {
         match self.waiting.front() {
+            // The actor has taken all messages, and none has failed.
             None if self.failed.is_empty() => Response::Handled(self.id),
+            // No message was taken, so the sender sends the whole batch again. If the shard is moving, a newer sender
+            // gets `Settled` instead, which also reports the move.
             Some(_) if self.waiting.len() == self.len && (self.is_indivisible || !is_moving) => {
                 Response::Retry(self.id)
             }
             // The older protocol cannot say which part of a batch was handled.
             _ if self.is_indivisible => Response::Interrupted(self.id),
+            // The sender learns how many messages are done, and which have failed. It sends the rest again.
             next => {
                 let done = next.map_or(self.len, |next| next.position) as u32;
                 Response::Settled { batch: self.id, done, failed: self.failed, is_moving }

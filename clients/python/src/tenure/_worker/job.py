@@ -11,7 +11,14 @@ A step can end the attempt early, for example for a long sleep. It raises an exc
 ``state.ending``, so that it determines the outcome even if the function catches it.
 
 The hooks see a pause as an error, because the function was cut off and a hook must not commit its work. They see no
-error for a wait or a restart, which are part of the function's normal course.
+error for a wait or a restart, which are part of the function's normal course. That is why the function runs inside
+these context managers, from the outermost to the innermost:
+
+1. ``_Pausing`` absorbs the error that its ``raise_cause`` has raised to show the hooks a pause.
+2. ``own_flask_context`` keeps attempts from sharing an application context of Flask, and thus a database session.
+3. ``around`` enters the hooks.
+4. ``_until_suspended`` absorbs the exception ``Suspended``, so that the hooks do not see it.
+5. ``ending_children`` makes a process that the function has forked exit, so that it does not report a second result.
 """
 
 from __future__ import annotations
@@ -63,6 +70,7 @@ class Job:
     may_abandon_steps: bool = False
 
     def __post_init__(self) -> None:
+        #: The attempt's internal state, which the function's steps share with this class.
         self.state = state_of(self.attempt)
 
     def call(self, loop: Callable[[], asyncio.AbstractEventLoop]) -> Outcome:
@@ -86,6 +94,7 @@ class Job:
             return self._outcome(output)
         except BaseException as error:
             if self.state.steps.workflow is not None:
+                # Record the steps that have led to the error, so that a replay runs them again.
                 self.state.steps.workflow.blame_for(error)
             return self.failed(error)
         finally:
@@ -101,6 +110,7 @@ class Job:
                     with self._until_suspended():
                         call = self._bind_or_pause()
                         with ending_children():
+                            # This awaits the function, and then the steps that still run beside it.
                             result = await self.state.steps.run_async(call())
                         output, self.state.result = output_of(self.attempt, result), result
                     pausing.raise_cause()
@@ -145,7 +155,11 @@ class Job:
         return self._suspension(ending) if isinstance(ending, Suspended) else self.failed(ending)
 
     def _until_suspended(self) -> Settling:
-        """Return a context manager for use inside the hooks. It raises a step's error, but no suspension."""
+        """Return a context manager for use inside the hooks.
+
+        If a step has ended the attempt with an error, the block raises that error, whatever the function did. If the
+        step has suspended the attempt, the block ends without an error.
+        """
         return Settling(self.attempt, absorbs=Suspended)
 
     def _warn_of_shared_threads(self) -> None:
@@ -164,8 +178,11 @@ class Job:
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:
-            # The task may pause if new code can fix the error. It may also pause if it has paused before: an operator
-            # may then have replaced its input by hand, and a mistake in that must not end the task.
+            # `pause_for_input` raises `Suspended` if the task pauses, and otherwise returns. It always pauses a
+            # workflow. Another task pauses only if it may run again, and one of these holds:
+            # * It has paused before. An operator may have replaced its input, and a mistake in that must not end it.
+            # * The function is missing, so a deployment can add it.
+            # * This package wrote the input for a call of the function, so a worker with matching code may come later.
             may_pause = self.start.was_paused or not self.function or is_from_code(*self.state.assignment.input)
             pause_for_input(self.attempt, error, is_from_code=may_pause)
             raise
@@ -180,6 +197,8 @@ class Job:
         return partial(self.function.function, *args, **kwargs)
 
     def _await_in_loop(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:
+        """Await what an ordinary function has returned, inside the ``async`` hooks, and block until it is done."""
+
         async def call() -> Any:
             with _Pausing(self.attempt) as pausing:
                 async with around_async(self.attempt, only_async=True):
@@ -202,6 +221,8 @@ class Job:
         return done if state.ending.error is None else self.ending()
 
     def _suspension(self, ending: Suspended) -> Suspension:
+        """Return the message that tells the supervisor why the task waits, pauses or restarts."""
+        # A restart carries the attempt's effects. If they cannot be sent, the task pauses with advice for the operator.
         try:
             restart = ending.restart and {**ending.restart, "effects": effects_of(self.attempt)}
         except Fatal as error:

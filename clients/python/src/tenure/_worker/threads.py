@@ -7,6 +7,9 @@ start, so this module wraps methods of the standard library. Outside of an attem
 * A thread belongs to the attempt that starts it, unless it was made a daemon. Libraries do that for their services.
 * The threads of a pool belong to no attempt. Each call belongs to the attempt that submits it.
 * The threads of this package, whose names begin with ``tenure-``, belong to no attempt.
+
+Such threads and calls are also registered in the attempt's ``Work``, because a stopped attempt has ended only when they
+have ended, too.
 """
 
 from __future__ import annotations
@@ -52,10 +55,12 @@ def wrap(cls: type, name: str, wrapper: Method) -> None:
 
 
 def _start(attempt: Attempt, start: Method, thread: threading.Thread) -> None:
+    """Replace ``Thread.start``: make the thread enter the attempt before its own ``run``."""
     run = thread.run
 
     def run_within(_: threading.Thread) -> None:
-        vars(thread).pop("run", None)
+        vars(thread).pop("run", None)  # Remove this wrapper again.
+        # `tenure.current` reads this to notice a thread that has outlived the attempt that started it.
         THREAD.starter = attempt
         CURRENT.set(attempt)
         run()
@@ -80,16 +85,19 @@ def _apply(attempt: Attempt, apply: Method, pool: object, /, func: Method, *args
 
 
 def _call_without_attempt(method: Method, /, *args: Any, **kwargs: Any) -> Any:
+    """Call a method that may start threads, which must not inherit the attempt from the caller."""
     with _within(None):
         return method(*args, **kwargs)
 
 
 def _bind_to_attempt(attempt: Attempt, function: Method) -> Method:
+    """Return a wrapper that runs the function within the attempt, on whichever thread of a pool calls it."""
     work, is_cleanup = Work.of(attempt), attempt.stopped.is_set()
 
     def call(*args: Any, **kwargs: Any) -> Any:
         with _within(attempt), work.call():
-            # A call that was submitted after the stop is a clean-up, and may run until the attempt has ended.
+            # A call that was still queued when the attempt was stopped does not run. A call that was submitted after
+            # the stop is a clean-up, and may run until the attempt has ended.
             if attempt.stopped.is_set() and (state_of(attempt).has_ended or not is_cleanup):
                 raise Stopped
             return function(*args, **kwargs)

@@ -28,8 +28,8 @@ class _ReportState:
     #: The awaited task that the cluster should have recorded, and the one that it has recorded.
     wanted: str | None = None
     stored: str | None = None
-    #: The last refused value, with the number of the worker's moves between nodes at that time.
-    #: The next node may accept it.
+    #: The last refused value, with the number of times that the worker had moved to another node by then. The value is
+    #: sent again only after a further move, because the next node may accept it.
     refused: tuple[str | None, int] | None = None
 
 
@@ -50,9 +50,14 @@ class Waits:
     def look(self) -> None:
         """Send the changes since the last check."""
         self._states = {run: self._states.get(run) or _ReportState() for run in self._running()}
+
+        # A wait is worth reporting only if the previous check has seen it, too.
         for run, state in self._states.items():
             task = run.oldest_awaited
-            state.wanted, state.seen = task if task == state.seen else None, task
+            state.wanted = task if task == state.seen else None
+            state.seen = task
+
+        # Send a report for each attempt about which the cluster has something else recorded.
         for run, state in self._states.items():
             if state.wanted != run.oldest_awaited:
                 state.wanted = None  # The wait has ended during the earlier requests.

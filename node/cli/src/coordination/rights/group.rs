@@ -1,4 +1,11 @@
 //! `tenure group`: joins a group, and lists its members.
+//!
+//! `join` runs a command in one of two ways. By default, `run_under` treats the membership like a lock: it starts the
+//! command after joining, and stops it if the membership is lost. With `--rejoin` or a health check, `run_registered`
+//! keeps the command running, and a `GroupRegistration` joins and leaves the group beside it.
+//!
+//! `Under` holds the command line to run and the flags for the session. The command runs below a *guardian*, a separate
+//! process that supervises it.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
@@ -82,14 +89,17 @@ async fn run_registered(
     under: &Under,
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
+    // The command shares stderr and may fill it, so a thread writes the messages of this process.
     queue_stderr();
     let mut signals = signals()?;
-    // The session and the fencing token can change while the command runs.
+    // The session and the fencing token can change while the command runs, so these variables are removed.
     let environment = [("TENURE_FENCE", None), ("TENURE_SESSION", None)];
-    // The command does not depend on a session, so its guardian, the process that supervises it, gets no expiry.
+    // The command does not depend on a session, so its guardian gets no expiry, only the grace period.
     let limit = (Nanos::NEVER, under.grace.unwrap_or(GRACE));
     let mut guarded = GuardedCommand::start(&under.command, &environment, limit, GuardianWatch::Direct(None)).await?;
+    // The command's process group is in the foreground of the terminal until this value is dropped.
     let _terminal = Terminal::lend(guarded.group());
+
     // True while this process should be a member. The health checks write it, and the registration follows it.
     let (is_wanted, wanted) = watch::channel(false);
     let mut membership = std::pin::pin!(registration.follow(wanted));
@@ -107,6 +117,7 @@ async fn run_registered(
             never = &mut membership => match never {},
             never = &mut checks, if !is_draining => match never {},
             Some(signal) = signals.recv() => {
+                // Leave the group while the command shuts down, and keep the health checks from joining it again.
                 if signal == Signal::SIGTERM {
                     is_draining = true;
                     is_wanted.send_replace(false);

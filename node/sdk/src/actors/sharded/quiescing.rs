@@ -1,13 +1,16 @@
 //! *Quiescing*: the first step in the shutdown of a host of sharded actors, in which its handlers finish while all
 //! actors of the node still run.
 //!
-//! The host refuses new work from other processes, so that no further handler begins. If the kind has other hosts, it
-//! does so only briefly: a slow handler must not hold up the other keys, and two hosts that stop together must take
-//! each other's messages.
+//! Suppose that a node shuts down while a handler is calling another actor of the same node. That actor must still
+//! run, so the node first asks each host to quiesce, and waits until the handlers have finished.
+//!
+//! Meanwhile the host refuses new work from other processes, so that no further handler begins. If the actor type has
+//! other hosts, the refusal lasts only for `REFUSAL_MAX`, and the host then *reopens*. Otherwise one slow handler would
+//! hold up all other keys, and two hosts that stop together would refuse each other's messages.
 //!
 //! The loop of the host (`hosting`) waits for `next_input`, and passes the result to its state machine: `Quiesce` to
-//! begin refusing, and `Reopen` to accept work again. When the handlers have finished, it takes the node's request and
-//! drops it, which lets the shutdown continue.
+//! begin refusing, and `Reopen` to accept work again. When the handlers have finished, the loop gets the node's request
+//! from `take_request_if` and drops it, which lets the shutdown continue.
 
 use std::time::Duration;
 
@@ -47,8 +50,10 @@ impl Quiescing {
             (Some(began), _) if self.is_refusing && !self.is_only_host => sleep_until(began + REFUSAL_MAX).await,
             // The host had reopened, and has since become the only host. It refuses new work again.
             _ if !self.is_refusing && self.is_only_host => {}
+            // No change is due in the current state.
             _ => std::future::pending().await,
         }
+        // Each arm that completes calls for a switch between refusing and accepting.
         self.is_refusing = !self.is_refusing;
         if self.is_refusing { ShardHostInput::Quiesce(self.node) } else { ShardHostInput::Reopen }
     }

@@ -5,15 +5,18 @@
 //! is done in *portions*: the client repeats its request until the answer names no further member. `after` is the
 //! number of the last member that the earlier requests have handled, and zero in the first request.
 //!
-//! An `Allowance` has the limits from the rest of the state that decide how much a job may add. A `Step` is not a step
-//! of a workflow, but the context in which the command is applied.
+//! `retry_members` handles one such request. A replay is handled elsewhere, and only uses `resume_for` and
+//! `replace_task` to keep the job up to date.
+//!
+//! The parameter `allowance` carries the limits that decide what a job may add, such as the quota and the draining task
+//! types. The parameter `step` is the context in which the command is applied, and is unrelated to workflows.
 //!
 //! # Invariants
 //!
-//! * A member gets a new task only after the old one has ended and stopped.
+//! * A member gets a new task only after the old one has finished and its last attempt has stopped.
 //! * The new task of a retry replaces the old record, so the quota is checked only for the strings that the retry adds,
 //!   such as headers.
-//! * If the old record must stay, the new task becomes its successor. So a replay of the old task does not run the
+//! * If the old record must stay, it counts as replayed by the new task. So a replay of the old task does not run the
 //!   member a second time.
 
 use std::collections::BTreeSet;
@@ -37,11 +40,16 @@ impl Tasks {
         allowance: Allowance<'_>,
         step: &mut Step<'_>,
     ) -> Result<Retried, Refused> {
+        // Check the request itself.
         retry.check_known()?;
         let changes = retry.all_changes();
         changes.check()?;
         crate::bounds::check_size(retry.uploads.len(), crate::Upload::MAX_PER_TASK)?;
+        // The client's permissions were checked for the task types in the request, so these must include all task types
+        // of the job. The last argument of `require` is a number for the refusal, which is not needed here.
         require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
+
+        // Check that the job can run again.
         let status = self.jobs.statuses[&id];
         // The first portion resumes the job. If the job is stopped at a later portion, that stop is newer than the
         // retry, and ends it.
@@ -50,6 +58,8 @@ impl Tasks {
         }
         require(!status.is_cancelling(), RefusalCode::JOB_BUSY, 0)?;
         self.jobs.check_dependencies(id)?;
+
+        // Define the new tasks. Each repeats an old task, with the options of its submission and the requested changes.
         let numbers = self.jobs.next_to_retry(id, retry)?;
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
@@ -58,13 +68,16 @@ impl Tasks {
             // the portion ends. Nodes of all releases must end it at the same member.
             let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
             task.options = Options { job, depth, has_steps, resumes, ..task.options };
+            // The uploads of the retry come last, so that their files replace earlier ones.
             task.options.uploads.retain(|hash| !retry.uploads.contains(hash));
             task.options.uploads.extend(&retry.uploads);
             (task, self.workflows.bytes_of(old))
         });
         // The portion also ends at a size limit, for which the stored steps of the old tasks count, too.
-        let tasks = fitting_page(tasks, |(task, steps)| task.size() + steps);
+        let tasks = fitting_page(tasks, |(task, step_bytes)| task.size() + step_bytes);
         let tasks: Vec<TaskDefinition> = tasks.map(|(task, _)| task).collect();
+
+        // Refuse the whole portion if a task is invalid, if its type is draining, or if the quota is too small.
         tasks
             .iter()
             .try_for_each(|task| check_spec(&task.spec).and(PackedOptions::from(task.options.clone()).check()))?;
@@ -72,7 +85,8 @@ impl Tasks {
         let (portion, rest) = numbers.split_at(tasks.len());
         self.check_growth(id, portion, &tasks, &changes, allowance)?;
 
-        // A job that is not closed is resumed even without members to retry, because it may get new ones.
+        // All checks have passed, so change the state. A job is closed when it has all its members. An open job is
+        // resumed even without members to retry, because it may get new ones.
         let has_work = !portion.is_empty() || !status.is_closed;
         // The first request of a retry resumes the job. A later one does so only if the job has finished in between.
         if has_work && (retry.after == 0 || status.ended.is_some()) {
@@ -93,6 +107,8 @@ impl Tasks {
         changes: &TaskChanges,
         allowance: Allowance<'_>,
     ) -> Result<(), Refused> {
+        // Two things can make a new task larger than the old one: the names of custom resources, and the strings in
+        // `changes`, which every task gets.
         let with_custom_resources = numbers.iter().zip(tasks).filter(|(_, task)| task.options.resources.bytes() > 0);
         let growth = with_custom_resources.map(|(&number, task)| {
             let old = self.record_of_member((id, number)).options.resources().unwrap_or_default();
@@ -107,7 +123,7 @@ impl Tasks {
     /// Submits `next` in place of the task `old`, and removes the old record unless it must stay.
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
         // If the old record stays and could be replayed, `mark_retry` keeps a replay from running the work a second
-        // time.
+        // time. It is needed only below cluster version 9.
         self.mark_retry(old, &mut next);
         self.run_again(old, next, step);
         self.remove(old, Removal::Discard);
@@ -115,7 +131,8 @@ impl Tasks {
 }
 
 impl Jobs {
-    /// Returns true if this is the task of a member, and has ended but not stopped.
+    /// Returns true if this is the task of a member, and has finished, but is closing or has an attempt that may still
+    /// run.
     pub(in crate::tasks) fn is_stopping(&self, task: TaskId) -> bool {
         self.member_unless_removed(task).is_some_and(|(_, phase)| phase == MemberPhase::Stopping)
     }
@@ -130,7 +147,7 @@ impl Jobs {
         Some(JobMembership { id, name: self.name(id).to_owned(), number })
     }
 
-    /// Gives a member the task that was just recorded.
+    /// Makes the new `task` the task of the member that had the task `old`.
     pub(in crate::tasks) fn replace_task(&mut self, old: TaskId, task: TaskId) {
         let (key, _) = self.by_task[&old];
         let member = self.remove_member(key);
