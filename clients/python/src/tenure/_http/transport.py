@@ -21,6 +21,9 @@ Two kinds of writes need a preliminary read. ``_ask_with_idempotency_key`` sends
 object that holds the idempotency key of all its tries, and ``_ask_with_more_time`` retries a write that has failed with
 ``no-quorum``. Before a request that cannot be repeated goes to one of several nodes, ``_probe`` checks that this node
 is alive, unless it has responded to the last request.
+
+``send_hedged`` is for urgent requests. A *hedged* request goes to further nodes while its earlier tries are still in
+flight. Those tries overlap and form no rounds, so it has its own rule for a refused token.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ import copy
 import http.client
 import ipaddress
 import json
+import math
 import random
 import select
 import socket
@@ -44,6 +48,7 @@ from functools import lru_cache, partial
 from typing import Any, ClassVar, NamedTuple, Union
 from urllib.parse import quote
 
+from .._base.backoff import next_pause
 from .._base.clock import now
 from .._base.text import json_text
 from .._base.tokens import Hidden
@@ -293,10 +298,10 @@ class Transport:
             self.check_guards()
         if is_write and path.startswith(("/v1/tasks", "/v1/jobs", "/v1/signals")):
             headers = {**parent_header(), **(headers or {})}
-        pause, is_first_round = 0.02, True
+        pause, is_first_round = _PAUSE_FIRST, True
         hangup = hangup or Hangup()
         # Each pass of this loop is one round over all nodes, followed by a growing pause. `was_received` says that some
-        # node has received the request in this round, and `may_come_back` that the silent nodes may only be restarting.
+        # node has received the request in this round, and `may_come_back` that the other nodes may only be restarting.
         while True:
             is_right_cluster = self._follow_dev(end)
             nodes = (node,) if node else self.place.nodes
@@ -353,6 +358,7 @@ class Transport:
                     if isinstance(error, Unavailable):
                         failure = error
                     elif error.code == "unauthorized" and nodes[index] not in refusals:
+                        # This node may belong to another cluster, so its first refusal needs a majority to be final.
                         refusals[nodes[index]] = error
                         if len(refusals) > len(nodes) // 2:
                             raise
@@ -365,9 +371,8 @@ class Transport:
                     self.has_responded = True
                     return reply
             keeps_trying = was_received or (may_come_back and not node and not brief)
-            # Without a reason to keep trying, the pause doubles without a cap, and ends the request when it exceeds a
-            # second.
-            if once or time.monotonic() + pause >= end or (not keeps_trying and pause > 1.0):
+            # Without a reason to keep trying, the pause has no limit, and ends the request when it has grown too long.
+            if once or time.monotonic() + pause >= end or (not keeps_trying and pause > _GIVE_UP_PAUSE):
                 # A refusal says more than a missing response. But a request that waits may have had too little time
                 # left for a node that accepts the token.
                 if refusals and not wait:
@@ -381,7 +386,8 @@ class Transport:
                 self._connect_timeout = FAR_CONNECT_TIMEOUT
             time.sleep(pause * random.uniform(0.5, 1.0))
             hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
-            pause, is_first_round = min(pause * 2, 0.5) if keeps_trying else pause * 2, False
+            pause = next_pause(pause, _PAUSE_FIRST, _PAUSE_MAX if keeps_trying else math.inf)
+            is_first_round = False
 
     def send_hedged(self, method: str, path: str, *, headers: Mapping[str, str], timeout: float) -> Reply:
         """Send an urgent request to the node that responded last and, until a node responds, also to the other nodes.
@@ -409,6 +415,7 @@ class Transport:
                         raise
 
         errors: list[Exception] = []
+        # The nodes that have refused the token.
         refusers: set[str] = set()
         try:
             for node, outcome in hedged(ask, nodes[first:] + nodes[:first], min(timeout / 4, HEDGE_SPREAD_MAX)):
@@ -417,8 +424,8 @@ class Transport:
                     return outcome
                 if isinstance(outcome, TenureError) and outcome.code == "unauthorized":
                     refusers.add(node)
-                    # The first node may belong to another cluster. Unless a majority agrees with it, each other node
-                    # gets to finish one try.
+                    # The first node may belong to another cluster, so its refusal is final only if a majority has
+                    # refused. Otherwise the retries end, and each other node finishes its current try.
                     if nodes[first] in refusers:
                         if len(refusers) > len(nodes) // 2:
                             raise outcome
@@ -779,7 +786,14 @@ LONG_POLL = 2.0
 #: Time in seconds by which the first node may be late with its response to a long poll, before another one is asked.
 LONG_POLL_GRACE = 1.5
 
-#: The least and the most time in seconds that a repeatable request stays with a silent node.
+#: The first and the longest pause in seconds between two rounds. Up to half of each pause is left out at random.
+_PAUSE_FIRST = 0.02
+_PAUSE_MAX = 0.5
+
+#: The pause in seconds beyond which a request ends if it has no reason to keep trying.
+_GIVE_UP_PAUSE = 1.0
+
+#: The least and the most time in seconds that a repeatable request waits for a node that does not respond.
 SHARE_MIN = 0.1
 SHARE_MAX = 4.0
 

@@ -27,6 +27,7 @@ from itertools import chain
 from typing import Any
 
 from .._attempt.state import state_of
+from .._base.backoff import next_pause
 from .._compat import is_out_of_steps, is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._forms.fields import decoded
 from .._forms.header import HEADER, own_headers
@@ -194,7 +195,8 @@ class ClusterStore(TaskRequests):
         if not has_ended(record):
             return list(members)
         children = list(with_whole_outputs(self._connect(), members))
-        # Cache what has needed requests. A summary is not cached, because it may lack the input, which a `map` needs.
+        # The children are cached if reading them took further requests. A summary is not cached, because it may lack
+        # the input, which a `map` needs.
         if not is_summary and children != listed:
             self._cache.put_children(self._attempt.task, self._snapshot, record, children)
         return children
@@ -267,6 +269,7 @@ class ClusterStore(TaskRequests):
         pause would run the step's code again.
         """
         pause, internal_errors = 0.0, 0
+        # The reasons for waiting that have been logged. Each is logged once.
         noted: set[str] = set()
         while True:
             try:
@@ -282,11 +285,8 @@ class ClusterStore(TaskRequests):
                 if needs_upgrade(error) and not _needs_version_9(body or {}) and is_required:
                     note = "the step waits for an upgrade"
                 elif outcome_of is not None and error.code == "quota":
-                    note, shortest, longest = (
-                        f"the step `{outcome_of}` waits for free space",
-                        QUOTA_PAUSE_MIN,
-                        QUOTA_PAUSE_MAX,
-                    )
+                    note = f"the step `{outcome_of}` waits for free space"
+                    shortest, longest = QUOTA_PAUSE_MIN, QUOTA_PAUSE_MAX
                     internal_errors = 0
                 else:
                     # An outage is waited out. Other transient errors are retried only a few times.
@@ -297,7 +297,7 @@ class ClusterStore(TaskRequests):
                 if note and note not in noted:
                     noted.add(note)
                     logging.getLogger("tenure").warning("%s: %s", note, error)
-            pause = min(max(2 * pause, shortest), longest)
+            pause = next_pause(pause, shortest, longest)
             if self._attempt.stopped.wait(pause) or state_of(self._attempt).has_ended:
                 raise Stopped
 
@@ -364,7 +364,8 @@ NO_WAIT_FIELDS = frozenset({"is_patch", "losers"})
 PAUSE_MIN = 0.02
 PAUSE_MAX = 0.5
 
-#: The same for a full cluster, which writes each refused value to its log.
+#: The first and the longest pause in seconds while the quota is used up. They are longer, because the cluster writes
+#: each refused value to its log.
 QUOTA_PAUSE_MIN = 0.25
 QUOTA_PAUSE_MAX = 5.0
 

@@ -26,6 +26,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from .._base.backoff import next_pause
 from .._base.leases import spans
 from .._forms.fields import millis
 from .._http import LONG_POLL, is_transient
@@ -80,6 +81,7 @@ class ShardMembership:
         # `_is_lost` means that the membership has ended other than by an orderly leave, and `_knows_of_loss` that
         # `Lost` has been raised to the application.
         self._is_leaving = self._has_ended = self._is_lost = self._knows_of_loss = False
+        #: The error that has ended the membership, if any.
         self._cause: TenureError | None = None
         open_ones.add(self)
         for loop in (lambda: self._follow_grants(joined), self._send_releases):
@@ -229,8 +231,10 @@ class ShardMembership:
 
     def _offer(self, number: int, fence: int) -> None:
         """Offer a new grant. A shard that has come back quickly is delayed, so that releases do not flood the log."""
-        now, (due, pause) = time.monotonic(), self._offers.get(number, (-math.inf, 0.0))
-        pause = min(max(2 * pause, BACKOFF_FIRST), BACKOFF_MAX) if now < due + BACKOFF_FIRST else 0.0
+        now = time.monotonic()
+        last_due, last_pause = self._offers.get(number, (-math.inf, 0.0))
+        is_back_quickly = now < last_due + BACKOFF_FIRST
+        pause = next_pause(last_pause, BACKOFF_FIRST, BACKOFF_MAX) if is_back_quickly else 0.0
         self._offers[number] = (now + pause, pause)
         self._granted[fence] = self._offered[fence] = Shard(self, number, fence)
 
@@ -253,6 +257,7 @@ class ShardMembership:
             self._released.append(shard.fence)
 
     def _release(self, shard: Shard) -> None:
+        """End a shard that the application has released, and queue its release for ``_send_releases``."""
         if not self.session._is_own():
             return
         with self._changed:
@@ -290,6 +295,7 @@ class ShardMembership:
     # ---- the threads ----
 
     def _run_then_close(self, loop: Callable[[], None]) -> None:
+        """Run the loop of one of the two threads. The membership ends when either loop returns or fails."""
         try:
             loop()
         except TenureError as error:
