@@ -1,8 +1,8 @@
 //! Failover: a request is sent to each node in turn, until a node responds or the time has run out.
 //!
 //! One pass over all nodes is a *round*. The *preferred* node is asked first, and is usually the node that responded
-//! last. `left` is the time that remains of the request's timeout. `answering` only changes the response type of a
-//! request or a reply, so that the code in between needs no type parameter.
+//! last. `left` is the time that remains of the request's timeout. A *long poll* is a read that the node holds open
+//! until something changes, for at most the request's `wait`.
 //!
 //! A *try* is one request to one node, and all tries end in `ask`. The other `ask_…` methods add a precaution:
 //!
@@ -40,6 +40,7 @@ impl Cluster {
     /// The last error that a node returned, or that no node was reached. `maybe_applied` is true if the request may
     /// have been executed.
     pub async fn send<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
+        // `answering` only changes the response type, so that the code in between needs no type parameter.
         self.send_raw(request.answering(), &mut false).await.map(Reply::answering)
     }
 
@@ -128,10 +129,9 @@ impl Cluster {
                         last_node_error = Some(diagnostic);
                     }
                     Err(NodeFailure::Unreached(why)) => {
-                        // The time in which the transfer made progress, or in which this process was stopped, does not
-                        // count against the timeout, so the start time moves forward. This applies only in the first
-                        // round, so that a connection that breaks again and again ends the request.
-                        // That time is `gained`. A strict client never extends its timeout.
+                        // `gained` is the time in which the transfer made progress, or in which this process was
+                        // stopped. It does not count against the timeout, unless the client has a strict deadline. This
+                        // applies only in the first round, so that a connection that keeps breaking ends the request.
                         if round == 0 && !self.is_strict {
                             begin += why.gained;
                         }
@@ -166,8 +166,8 @@ impl Cluster {
                 }
             }
 
-            // The first time that a connection attempt times out, the client allows later attempts more time. So
-            // another round is worthwhile even if all nodes have failed.
+            // The first time that a connection attempt times out (`is_far`), the client allows later attempts more
+            // time. So another round is worthwhile even if all nodes have failed.
             let gets_longer_connect_timeout =
                 unreached.iter().any(|(_, why)| why.is_far) && !self.is_far.swap(true, Ordering::Relaxed);
             // `gives_up_at` is true for a failure that this client considers not worth a retry.
@@ -256,6 +256,7 @@ impl Cluster {
         with_causes(diagnostic, unreached).maybe_applied(true)
     }
 
+    /// Returns the error for a request to which no node has responded, with one cause for each node.
     pub(super) fn unreachable(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
         let is_late = unreached.iter().any(|(_, why)| why.is_late);
         let diagnostic = match (is_late, &*self.nodes) {

@@ -1,9 +1,15 @@
 //! Hedged requests, which go to further nodes while the first node has not responded yet.
 //!
 //! Suppose that a client suddenly reaches only the last of three nodes. If it asked one node after the other, the two
-//! silent nodes would use up nearly all the time for the renewal of its session. And if the last node has lost its
+//! unreachable nodes would use up nearly all the time for the renewal of its session. And if the last node has lost its
 //! link to the master, it needs more than a second to find a way through another voter. So a hedged request keeps its
 //! slow tries running, and adds further ones.
+//!
+//! A *try* sends the request to one node, and a *pass* starts one try at each node. Each pass begins with the
+//! *preferred* node, which is usually the node that responded last.
+//!
+//! The rule for a refused token differs from the rule in `failover.rs`. Tries overlap here, so nodes of another cluster
+//! may refuse before the preferred node has responded. No refusal ends the request early until that node has refused.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -75,8 +81,8 @@ impl Cluster {
                 {
                     return Err(error);
                 }
-                // A refusal from another address does not end the request, because the preferred node may only be slow,
-                // and that address may belong to another cluster.
+                // A retryable error does not end the request. Nor does an error of another node, which may belong to
+                // another cluster while the preferred node is only slow.
                 Err(error) => errors.push(error),
             }
         }

@@ -62,8 +62,8 @@ class Link:
         #: True if the registration can move to another node. False in cluster version 3, and after the end of the
         #: registration.
         self.can_move = registered.get("id") is not None
-        #: The number of tries to move. The response to a poll counts only if this has not changed since the poll was
-        #: sent.
+        #: The number of moves that have been tried. The response to a poll counts only if this number has not changed
+        #: since the poll was sent.
         self.moves = 0
         #: Cleared from the beginning of a move until a move has succeeded.
         self.is_settled = threading.Event()
@@ -136,7 +136,7 @@ class Link:
             )
 
     def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
-        """Send a request to the current node."""
+        """Send a request to the current node. ``verb`` is the last part of its path, such as ``heartbeat``."""
         path = f"/v1/workers/{self._worker}/{verb}"
         return self.http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
@@ -194,7 +194,7 @@ class Link:
 
         ``begin`` is called before each try. It increments ``moves``, and returns the fields that list the worker's
         attempts. Returns the time at which the successful request was sent, or ``None`` if no try has succeeded.
-        Raises an error if the registration has ended.
+        Raises an error if the registration has ended, or if a refusal of the token is final.
         """
         refusals = 0
         for node in self._nodes_with_master(search_end):
@@ -209,7 +209,9 @@ class Link:
             except TenureError as error:
                 if isinstance(error, NotFound):
                     raise
-                # Another node may refuse the token only because it belongs to another cluster.
+                # Another node may refuse the token only because it belongs to another cluster, so that is final only
+                # with a majority. Unlike in `Transport.send`, one refusal by the current node is final, because that
+                # node has accepted the registration.
                 if error.code == "unauthorized":
                     refusals += 1
                     if node == self.node or refusals > len(self.http.place.nodes) // 2:
@@ -227,8 +229,8 @@ class Link:
     def _nodes_with_master(self, search_end: float) -> Iterator[str]:
         """Yield the nodes that pass a probe before the time ``search_end``, and the current node last.
 
-        The probes overlap, because a few silent nodes in a row would use up the lease. They begin one after the other,
-        in random order, so that the workers of a lost node do not all move to the fastest node.
+        The probes overlap, because a few unreachable nodes in a row would use up the lease. They begin one after the
+        other, in random order, so that the workers of a lost node do not all move to the fastest node.
         """
 
         def probe(node: str) -> bool:

@@ -94,7 +94,7 @@ impl WorkerLink {
         let waiting = cluster.clone().timeout(wait).awaiting_start().noting(move |note| notes.note(note));
         let anywhere = waiting.beginning_at(RandomState::new().hash_one(()) as usize);
         let has_resources = !new.resources.is_empty() || !new.gpu_ids.is_empty();
-        // If the response is lost, the node removes the silent worker after its time to live.
+        // If the response is lost, the node removes the unused registration after its time to live.
         let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
             Err(error) if compat::is_unknown_field(&error) && has_resources => {
                 return Err(Diagnostic::new(Code::Invalid, "the node runs an earlier release, which lacks resources")
@@ -138,7 +138,7 @@ impl WorkerLink {
         self.knows_parents.load(Ordering::Relaxed)
     }
 
-    /// Returns the grace period of a program that is told to stop.
+    /// Returns the time that a program gets to exit after it is told to stop.
     pub(super) fn grace_period(&self) -> Duration {
         let has_time = self.can_move() && !self.has_lapsed.load(Ordering::Relaxed);
         if has_time { GRACE_PERIOD } else { self.grace_period_without_lease() }
@@ -302,7 +302,8 @@ impl WorkerLink {
         }
     }
 
-    /// Tries each node once, and the present one last. Returns the time of the request that has succeeded.
+    /// Tries each node once, and the present one last. Returns the time at which the successful request was sent.
+    /// The errors `NotFound` (the registration has ended) and `Unauthorized` (the token is refused) are final.
     ///
     /// `search_end` limits only the search for a node that can reach the master. The request to move is not cut off at
     /// that time, because it needs a commit, and a new try would need another commit.
@@ -311,6 +312,7 @@ impl WorkerLink {
         let mut others: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
         let random = RandomState::new();
         others.order_by_key(|node| random.hash_one(node));
+        // The search takes each node out of its list. It reaches `last` only when `others` is empty.
         let mut last = vec![&present];
         let mut refusals = 0;
         while !last.is_empty() {
@@ -334,7 +336,9 @@ impl WorkerLink {
                     }
                     return Ok(sent_at);
                 }
-                // Another node may refuse the token only because it belongs to another cluster.
+                // Another node may refuse the token only because it belongs to another cluster, so that is final only
+                // with a majority. Unlike in `Cluster::send`, one refusal by the present node is final, because that
+                // node has accepted the registration.
                 Err(error) if error.code == Code::Unauthorized => {
                     refusals += 1;
                     if *node == present || refusals > self.cluster.nodes().len() / 2 {
@@ -351,8 +355,8 @@ impl WorkerLink {
     /// Returns the first of these nodes that passes the probe `reaches_master`. Removes that node from `nodes`, and
     /// also the nodes that have failed the probe before it.
     ///
-    /// The probes overlap, because a few silent nodes in a row would use up the lease. They begin one after the other,
-    /// so that the workers of a lost node do not all move to the fastest node.
+    /// The probes overlap, because a few unreachable nodes in a row would use up the lease. They begin one after the
+    /// other, so that the workers of a lost node do not all move to the fastest node.
     async fn take_node_with_master<'a>(&self, nodes: &mut Vec<&'a String>) -> Option<&'a String> {
         let mut probes = FuturesUnordered::new();
         for (step, &node) in nodes.iter().enumerate() {
@@ -381,6 +385,8 @@ impl WorkerLink {
         !reply.is_err_and(|error| error.code.is_retryable())
     }
 
+    /// Returns the grace period of a program that is stopped because the lease ends. [`Self::keep_lease`] shortens the
+    /// lease by this time.
     fn grace_period_without_lease(&self) -> Duration {
         GRACE_PERIOD.min(self.ttl / 6)
     }
