@@ -4,14 +4,15 @@
 //! the order in which they finish, with *serial numbers*.
 //!
 //! A *segment* is one file. Its *head* (`Segment`) summarises it, and its name has the serial number after which it
-//! begins. An *excerpt* is a part of a segment that is stored as a segment of its own.
+//! begins. An *excerpt* is a part of a segment that is stored as a segment of its own. It is first written to a
+//! *draft*, a temporary file that is then renamed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use platform::files::sync_directory;
+use platform::files::{PRIVATE, sync_directory};
 use protocol::ClusterTime;
 use protocol::sorting::OrderBy as _;
 
@@ -82,8 +83,12 @@ impl ClassDirectory {
         segment.write(&OpenOptions::new().write(true).open(self.path(segment))?, records)
     }
 
-    /// Writes excerpts durably. All are written to temporary files before the first one is renamed, so a full disk
+    /// Writes excerpts durably. All drafts are written and synced before the first one is renamed, so a full disk
     /// changes nothing.
+    ///
+    /// `platform::files::Draft` does not fit here. Its `replace_durably` syncs and renames in one step, so an excerpt
+    /// could replace a damaged segment before the segment's other excerpts are durable. And a `Draft` keeps its file
+    /// open until the rename, which would take one file descriptor for each damaged range of a segment.
     pub(super) fn publish(&self, excerpts: &[Excerpt]) -> io::Result<()> {
         let drafts = || excerpts.iter().zip((0..excerpts.len()).map(|index| self.path.join(format!("{DRAFT}{index}"))));
         drafts()
@@ -97,11 +102,12 @@ impl ClassDirectory {
         remove(&self.path(segment))
     }
 
+    /// Writes a segment to `path`, without a sync. Creates the directory if it is missing.
     fn create_as(&self, path: &Path, segment: &Segment, records: &[u8]) -> io::Result<File> {
         if !self.path.exists() {
             fs::create_dir(&self.path)?;
         }
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(PRIVATE).open(path)?;
         // A file without a head is removed, because the size limit would not count it.
         segment.write(&file, records).or_else(|error| remove(path).and(Err(error)))?;
         Ok(file)
@@ -116,9 +122,10 @@ impl ClassDirectory {
     }
 }
 
+/// Removes a file. A missing file is not an error.
 fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// The beginning of the name of a file that is not yet a segment.
+/// The prefix of the file name of a draft.
 const DRAFT: &str = "draft-";
