@@ -76,12 +76,15 @@ impl State {
     #[must_use]
     pub fn successor_version(&self) -> Version {
         if self.rights.has_grants() {
+            // Older builds would accept the fencing token of an inherited grant.
             self.version.max(Version::V11)
         } else if self.tasks.may_take_steps() {
+            // Older builds do not know that the steps of workflows can be in doubt.
             self.version.max(Version::V9)
         } else if self.in_doubt() == InDoubt::default() {
             self.version
         } else {
+            // Older builds do not know that tasks and schedules can be in doubt.
             self.version.max(Version::V8)
         }
     }
@@ -93,6 +96,8 @@ impl State {
     /// one that the lost cluster has not reached.
     #[doc(hidden)]
     pub fn succeed(&mut self, voter: NodeId, above: impl Fn(u64) -> u64) {
+        // The id of a session is the revision at which it was opened, so no existing session has a greater id than
+        // this.
         let newest_session = SessionId::from(self.revision);
         self.revision = Revision(above(self.revision.0));
         if self.version >= Version::V11 {
@@ -100,19 +105,27 @@ impl State {
             // unknown key must be refused. The *floor* is the revision below which keys may have been forgotten.
             self.idempotency_keys.raise_floor(None, self.revision);
         }
+        // Skip the task ids, too.
         self.tasks.pass_over(|last| TaskId(above(last.0)));
-        // `abandon` opens a new session for each old one. The new ones have greater ids, which ends the loop.
+
+        // Take all sessions away from their clients. `abandon` opens a new session for each old one. The new ones have
+        // greater ids, which ends the loop.
         while let Some(session) = self.oldest_session().filter(|session| session.id <= newest_session) {
             self.abandon(session);
         }
+        // External workers must not resume their sessions either.
         self.abandon_outside();
         self.mark_work_in_doubt();
+
+        // Start with `voter` as the only voter. `target` is the wanted number of voters.
         self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
         self.former_voters = super::FormerVoters::default();
         self.roster.found(&[voter], self.roster.target);
         // Nodes of the lost cluster cannot be in the new one with their old data.
         self.joins = Joins::default();
         self.pauses.forget_workers();
+
+        // Recompute the data that is derived from the sessions and the tasks.
         self.review_offers();
         self.next_expiry = self.upcoming();
     }
@@ -121,6 +134,7 @@ impl State {
     fn mark_work_in_doubt(&mut self) {
         let version = self.successor_version();
         if self.tasks.may_take_steps() {
+            // The lost cluster may have run further steps of any existing task, so all their steps are in doubt.
             self.tasks.inherit_workflows();
         }
         while self.version < version {
@@ -133,6 +147,7 @@ impl State {
             }
         }
         for name in self.schedules.at_most_once().cloned().collect::<Vec<_>>() {
+            // Record the time of the succession, so that the tasks for the missed scheduled times can be held.
             self.schedules.inherit(&name, self.time);
         }
     }

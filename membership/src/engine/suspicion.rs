@@ -1,31 +1,28 @@
 //! The end of a suspicion: the suspected member is declared down, or the suspicion is dropped.
 //!
-//! Two rules prevent false alarms, which would otherwise have two causes. First, foca ends a suspicion after a fixed
-//! time and then tells the member that it is down, even if the member has refuted the suspicion meanwhile. Second, a
-//! node whose own packets wait in a queue suspects all other members.
+//! In SWIM, a member that misses a probe becomes suspected, and is declared down unless it refutes the suspicion in
+//! time. On its own, the SWIM library foca would cause two kinds of false alarm. It tells a member that it is down even
+//! if the member has refuted the suspicion meanwhile. And a node whose own packets wait in a queue suspects all other
+//! members. So this file checks the evidence before a member is declared down, which can happen in two ways:
 //!
-//! A member is *accused* if it has missed a probe of this node itself. It is *doubted* if another node has reported it
-//! as down, although it is active here. A doubted member is told to *renew* its identity, that is, to join again under
-//! a greater one. foca is the library that implements SWIM, and a *relay* is a voter that probes for this node.
+//! * The member has missed a probe of this node itself, and is *accused*. `accuse` starts the repeated probes of
+//!   `recheck`. When foca's timer for the suspicion expires, `on_suspicion_over` drops the suspicion, delays it, or
+//!   hands the timer to foca (`pass_on`), which declares the member down.
+//! * Another node has reported the member as down although it is active here, and it is *doubted*. `doubt` tells the
+//!   member, which should then *renew* its identity, that is, join again under a greater one. `on_renewal_check`
+//!   declares it down if it has stayed silent.
 //!
-//! A member's *generation* is foca's counter of its refutations, which foca itself calls the incarnation. A suspicion
-//! applies to one generation.
-//!
-//! So there are two ways to be declared down:
-//!
-//! * `accuse` starts the repeated probes of `recheck`. When foca's timer for the suspicion expires, `on_suspicion_over`
-//!   drops the suspicion, delays it, or hands the timer to foca (`pass_on`), which declares the member down.
-//! * `doubt` tells the member about the report. `on_renewal_check` declares it down if it has stayed silent.
-//!
-//! A parameter `name` is the identity of a member. `hears_others` implements the contact rule below.
+//! A parameter `name` is the identity of a member. Its `generation` is foca's counter of its refutations, which foca
+//! itself calls the incarnation. A suspicion applies to one generation.
 //!
 //! # Invariants
 //!
 //! * A suspicion is dropped if it was refuted, or if the member has answered a probe since. The node that suspects a
 //!   member tells it so, directly and through a relay, so that the refutation does not depend on gossip.
+//! * The contact rule (`hears_others`): a node declares a member down only if it has recently heard from enough other
+//!   members, that is half of them, or three. If contact is missing for three more suspicion times, it declares the
+//!   member down anyway.
 //! * A node that is slow itself (see `pace`) waits as if it had no contact.
-//! * The contact rule: a node declares a member down only if it has recently heard from enough other members, that is
-//!   half of them, or three. If contact is missing for three more suspicion times, it declares the member down anyway.
 
 use std::time::Duration;
 
@@ -44,7 +41,8 @@ impl Engine {
         if self.is_suspect(&name, generation) && self.accused.insert(name.node) {
             self.timers.set(now + self.timing.probe_rtt, DueTimer::Recheck { name, left: RECHECKS - 1 });
             if self.is_confined() {
-                // This node reaches only the voters directly, and they may know that the member has left.
+                // This node reaches only the voters directly, and they may know that the member has left. So exchange
+                // the tables of members soon.
                 self.sync_soon(now);
             }
         }
@@ -55,10 +53,13 @@ impl Engine {
     pub(super) fn recheck(&mut self, now: Nanos, name: Identity, probes_left: u32, effects: &mut GossipEffects) {
         let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
         let Some(row) = accused.map(MemberRecord::row) else { return };
+        // The member's row of the table says that it is suspected, so a probe with this row lets it refute.
         let rows = [row];
         // Any response ends the accusation, so the number of the probe has no meaning.
         self.send_packet(name, FocaMessage::Ping(0), &rows, effects);
-        // The relays take turns, because one of them may be dead too.
+
+        // Also probe through a relay, a voter that probes for this node. The relays take turns, because one of them may
+        // be dead too.
         let mut relays = self.relays();
         relays.retain(|relay| relay.node != name.node);
         // The member's id chooses the first relay, and each further probe takes the next one.
@@ -94,6 +95,7 @@ impl Engine {
             return self.pass_on(now, timer, effects);
         };
         if !self.is_suspect(suspect, *incarnation) || !self.accused.contains(&suspect.node) {
+            // The member has refuted the suspicion or is not accused any more, so the timer is dropped.
             self.stats.stale_suspicions += 1;
         } else if delays < DELAYS_MAX && !self.hears_others(now, suspect) {
             self.stats.held_suspicions += u64::from(delays == 0);
@@ -124,13 +126,15 @@ impl Engine {
     pub(super) fn on_renewal_check(&mut self, now: Nanos, name: Identity, tries: u32, effects: &mut GossipEffects) {
         let Some(&was_heard) = self.doubted.get(&name.node).filter(|_| self.is_present(&name)) else { return };
         if was_heard && tries >= RENEWAL_CHECKS_MAX {
-            // The member is alive but did not get the message. The next push-pull repeats the report.
+            // The member is alive but did not get the message. The next exchange of tables repeats the report.
             self.doubted.remove(&name.node);
         } else if was_heard {
+            // The member still uses its old identity, so tell it again.
             self.doubted.insert(name.node, false);
             self.timers.set(now + self.time_to_renew() / 2, DueTimer::RenewalCheck { name, tries: tries + 1 });
             self.send_message(name.addr, &Message::SeenDown { name }, effects);
         } else if tries < RENEWAL_CHECKS_MAX && !self.hears_others(now, &name) {
+            // The silence may be this node's own fault, so wait longer.
             self.timers.set(now + self.time_to_renew(), DueTimer::RenewalCheck { name, tries: tries + 1 });
         } else {
             self.declare_down(name);

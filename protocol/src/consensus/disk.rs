@@ -3,6 +3,11 @@
 //! All changes of one step, such as a vote or new entries, form one numbered *batch*, which the store writes
 //! atomically. A message that depends on these changes names the batch, and is sent only when that is durable.
 //!
+//! For example, a follower receives entries. `append_entry` adds them to the batch, and `log_pending` returns the
+//! number of the batch for which the acknowledgement must wait. When the store has written it, `on_persisted` records
+//! that the entries are durable. `seq` is always the number of a batch, and `hard_seq` is the last batch that changed
+//! the epoch or the vote.
+//!
 //! # Invariants
 //!
 //! * One counter numbers all batches of a node, including the bootstrap promises.
@@ -68,6 +73,7 @@ impl Consensus {
     /// Adds one entry to the log in memory and to the batch.
     pub(super) fn append_entry(&mut self, entry: Entry, effects: &mut Vec<Effect>) {
         assert!(entry.id.epoch <= self.hard.epoch, "an entry of an epoch that has not begun");
+        // A new set of voters is in force as soon as it is appended.
         if let Payload::Config(conf) = &entry.payload {
             self.confs.push((entry.id.index, conf.clone()));
         }
@@ -90,6 +96,7 @@ impl Consensus {
         assert!(self.role != Role::Leader, "a leader never truncates its own log");
         self.log.truncate(from);
         self.confs.retain(|(index, _)| *index < from);
+        // Pending batches may contain the removed entries, which must not count as durable when these batches are.
         if !is_on(Bug::CountsTruncated) {
             for batch in &mut self.pending {
                 batch.last = batch.last.min(Index(from.0 - 1));
@@ -100,18 +107,21 @@ impl Consensus {
 
     /// Handles the message that all batches up to `seq` are durable.
     pub(super) fn on_persisted(&mut self, seq: u64, effects: &mut Vec<Effect>) {
-        let held = self.log.durable();
+        let durable_before = self.log.durable();
         while let Some(done) = self.pending.pop_front_if(|batch| batch.seq <= seq) {
             self.unsaved -= done.bytes;
             self.log.note_durable(done.last);
             if done.seq == self.hard_seq {
+                // If the disk was slow to store the vote, the election gets more time.
                 self.on_vote_durable(self.now.since(done.at));
             }
         }
-        // On a leader: a follower that had every entry of the leader's disk may lack the newly durable ones. The time
-        // that it gets to catch up is measured from `took`, and starts at this moment.
-        self.peers.iter_mut().filter(|peer| peer.matched >= held).for_each(|peer| peer.took = self.now);
+        // On a leader, `took` is the time from which a follower counts as lagging behind the leader's disk. A follower
+        // that was up to date can lag only from this moment on, because further entries have just become durable.
+        self.peers.iter_mut().filter(|peer| peer.matched >= durable_before).for_each(|peer| peer.took = self.now);
         self.durable_seq = self.durable_seq.max(seq.min(self.seq));
+
+        // Continue whatever has waited for the disk: the installation of a snapshot, an election, or a commit.
         self.note_installed(effects);
         match self.role {
             Role::Candidate => self.count_votes(effects),

@@ -1,18 +1,21 @@
 //! Replication on the leader: it writes log entries, sends them to the followers and commits them.
 //!
-//! The leader first *probes* a follower with one append at a time, until it has found where their logs agree. It then
-//! streams entries without waiting for responses. In this file, the parameter `at` is a follower's index in `peers`.
+//! A write takes this path: `on_propose` appends an entry, `send_entries` sends it to a follower, `on_append_reply`
+//! notes that the follower holds it, and `advance_commit` commits it once a quorum does. `report_commit` then tells the
+//! followers.
 //!
-//! For each follower, `next` is the next entry to send, `matched` is the last entry that it is known to hold durably,
-//! and `told` is the commit index that it was last sent. The *base* is the entry before the start of the leader's log.
-//! A follower that lacks the base needs a snapshot. Codes such as R8 refer to `docs/internals/rules.md`.
+//! The leader keeps a record of each follower in `peers`, and the parameter `at` is an index into that list:
 //!
-//! A follower's `pace` is its mode: probing, streaming (`Replicate`) or receiving a snapshot. Its `oldest()` is the
-//! time at which the oldest unanswered append was sent. `lose_flight()` counts the unanswered appends as lost, so that
-//! they are sent again.
+//! * `pace` is the mode. The leader first *probes* with one append at a time, until it has found where the two logs
+//!   agree. It then streams entries without waiting for responses (`Replicate`). A follower needs a snapshot instead if
+//!   it lacks the *base*, the entry before the start of the leader's log.
+//! * `next` is the next entry to send, and `matched` is the last entry that the follower is known to hold durably.
+//! * `told` is the commit index that the follower was last sent.
+//! * `oldest()` is the time at which the oldest unanswered append was sent. `lose_flight()` counts the unanswered
+//!   appends as lost, so that they are sent again.
 //!
-//! `self.hard` is Raft's hard state: the current epoch and this node's vote. A branch under `is_on(Bug::…)` is a
-//! deliberate bug for the simulator to find, and is never taken in the product.
+//! `self.hard` is Raft's hard state: the current epoch and this node's vote. Codes such as R8 refer to
+//! `docs/internals/rules.md`.
 //!
 //! # Invariants
 //!
@@ -103,17 +106,19 @@ impl Consensus {
         for at in 0..self.peers.len() {
             let is_late = self.peers[at].oldest().is_some_and(|sent| sent + self.profile.heartbeat <= self.now);
             let is_probe = self.peers[at].pace == ReplicationMode::Probe;
+            // An unanswered probe may have been lost, and blocks all further appends. So it is sent again.
             if is_late && is_probe && self.may_resend(at, self.peers[at].next) {
                 self.peers[at].lose_flight();
             }
             let peer = &self.peers[at];
-            // A probe without entries is answered like a heartbeat, so it needs no additional one.
-            // A late probe with entries, like any late append, may be waiting for the follower's disk.
+            // A late append may be waiting for the follower's disk, so it needs an additional heartbeat. The exception
+            // is a probe without entries, which is answered like a heartbeat.
             let waits_for_disk = is_late && (!is_probe || peer.next <= self.log.last().index);
             if !self.send_entries(at, effects) || waits_for_disk {
                 self.send_heartbeat(at, effects);
             }
         }
+        // During a leadership transfer, tell the target to start its election if it has caught up.
         self.send_timeout_now_if_ready(effects);
     }
 
@@ -154,16 +159,17 @@ impl Consensus {
         if waiting.is_empty() && !is_probe {
             return None;
         }
-        let first = waiting.first().map_or(0, size);
-        if !peer.has_room(first) {
+        let first_bytes = waiting.first().map_or(0, size);
+        if !peer.has_room(first_bytes) {
             return None;
         }
         let mut bytes = 0;
-        let most = if is_probe { PROBE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+        let message_max = if is_probe { PROBE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let fits = |entry: &&Entry| {
             bytes += size(entry);
-            // `bytes` equals the size of the entry only for the first one, which always fits.
-            bytes == size(entry) || (bytes <= most && peer.has_room(bytes) && bytes <= BYTES_MAX)
+            // `bytes` equals the size of the entry only for the first one, which always fits. Further entries must fit
+            // into the message, and into the limits on the data in flight to this follower.
+            bytes == size(entry) || (bytes <= message_max && peer.has_room(bytes) && bytes <= BYTES_MAX)
         };
         let count = waiting.iter().take(MESSAGE_ENTRIES_MAX).take_while(fits).count();
         let prev = Index(peer.next.0 - 1);
@@ -240,7 +246,7 @@ impl Consensus {
         // A commit may have completed a configuration change. Then the list of followers has changed, or this node no
         // longer leads.
         if self.peers.get(at).is_some_and(|peer| peer.node == node) {
-            self.serve(at, effects);
+            self.send_entries_or_commit(at, effects);
             self.send_timeout_now_if_ready(effects);
         }
     }
@@ -268,14 +274,15 @@ impl Consensus {
             // needs a snapshot.
             self.peers[at].probe_from(hinted.next());
         } else {
+            // Skip the entries of later epochs than the hint's, because the follower cannot hold them.
             let agreed = self.log.agreement(hinted, hint.epoch);
             self.peers[at].probe_from(agreed.index.next());
         }
-        self.serve(at, effects);
+        self.send_entries_or_commit(at, effects);
     }
 
     /// Sends waiting entries. If there are none, makes sure that the follower learns the new commit index (R9).
-    fn serve(&mut self, at: usize, effects: &mut Vec<Effect>) {
+    fn send_entries_or_commit(&mut self, at: usize, effects: &mut Vec<Effect>) {
         if !self.send_entries(at, effects) {
             self.report_commit(at, effects);
         }
@@ -330,6 +337,8 @@ impl Consensus {
         if index <= self.commit.index || !(is_of_this_epoch || is_on(Bug::CommitsOldEpochs)) {
             return;
         }
+
+        // The committed commands stop counting against `UNCOMMITTED_MAX`.
         for entry in self.log.range(self.commit.index.next(), index) {
             if let (Payload::Commands(bytes), true) = (&entry.payload, entry.id.epoch == self.hard.epoch) {
                 self.uncommitted -= bytes.len();
@@ -338,6 +347,8 @@ impl Consensus {
         // Clients and nodes may wait for a new leader or a new configuration, so these commits are reported
         // immediately.
         let is_urgent = self.log.range(self.commit.index.next(), index).iter().any(is_epoch_or_config);
+
+        // Measure how long the oldest of these entries has waited for its commit.
         if let Some(time) = self.log.time_at(self.commit.index.next()) {
             self.health.last_commit_time = Duration::from_millis(self.cluster_time(self.now).0.saturating_sub(time.0));
             // The followers have completed this commit without the leader's disk, so it shows the speed of their disks.
@@ -345,6 +356,7 @@ impl Consensus {
                 self.health.commit_time = self.health.last_commit_time;
             }
         }
+
         self.commit_to(index);
         if is_urgent {
             self.tell_commit(effects);

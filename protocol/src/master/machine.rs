@@ -1,21 +1,22 @@
 //! The state machine of the master in one epoch.
 //!
-//! Every handler only records facts. [`Master::decide`] runs at the end of every step and turns them into one proposal.
-//! The module `sessions` records facts about nodes, and `attempts` records facts about tasks.
+//! Suppose that a worker reports the result of an attempt. `on_message` only records that result. At the end of the
+//! step, [`Master::decide`] proposes it to the log, together with a grant that refills the worker's slot. When the
+//! entry is applied, `on_applied` learns of both changes, acknowledges the result, and handles the new grant.
 //!
-//! A *decision* is a command that the master wants in the log. A *placement* is one pass that assigns ready tasks to
-//! workers, and a *fence* is the fencing token that identifies a grant. A *fault* is the record of failures at a worker
-//! (`faults`). A *suspect* is a task that may have killed its workers, and its *trial* is the first part of its next
-//! run, in isolation.
+//! All work follows this cycle, and the file can be read in the same order:
 //!
-//! A decision is *fresh* until it is proposed. A *ticket* identifies a submitted task that has no id yet, because its
-//! entry is not applied. A worker's *ledger* lists the attempts that take its slots. An *earmark* sets free resources
-//! of a worker aside for a waiting task, and is *complete* when it has collected all that the task needs. An *outside*
-//! worker is an external worker. `now` is this node's clock, and `time` is cluster time.
+//! 1. The `on_` methods record facts. Facts about nodes are handled in the module `sessions`, and facts about tasks in
+//!    `attempts`. A command that the master wants in the log is a *decision*. It is kept in one of the `Decisions`
+//!    fields, where it is *fresh* until it is proposed.
+//! 2. `decide` builds one proposal. `propose_decisions` adds the fresh decisions, and `propose_expiry` adds the expiry
+//!    of whatever is overdue. `propose_placements` adds new grants: a *placement* is one pass that assigns ready tasks
+//!    to workers.
+//! 3. `on_change` handles each change that the log has applied. `on_dropped` handles a proposal that was not appended.
 //!
-//! The `on_` methods receive the facts: messages from workers, and the `ClusterChange`s of applied entries. The
-//! proposal is built from three sources: `propose_decisions` adds results and changes of sessions, `propose_expiry`
-//! adds the expiry of whatever is overdue, and `propose_placements` adds new grants.
+//! The one shortcut is `on_submitting`, which grants a new task in the same entry that records it.
+//!
+//! Throughout the file, `now` is this node's clock, and `time` is cluster time.
 //!
 //! # Invariants
 //!
@@ -62,9 +63,13 @@ pub(super) struct Master {
     pub(super) clock: ClusterClock,
     /// The period after an outage in which workers may return with their attempts.
     pub(super) adoption: Adoption,
+    /// The unfinished tasks, and the queues in which they wait for a worker.
     pub(super) live_tasks: LiveTasks,
+    /// The workers. Each has a *ledger*, which lists the attempts and the proposed grants that take its slots.
     pub(super) workers: WorkerTable,
+    /// The records of tasks that have failed at a worker or a GPU, so that similar tasks can avoid it.
     pub(super) faults: Faults,
+    /// The worker that owns each session.
     pub(super) sessions: BTreeMap<SessionId, NodeId>,
     /// Sessions to open or to change.
     pub(super) openings: Decisions<NodeId, SessionChange>,
@@ -86,7 +91,8 @@ pub(super) struct Master {
     /// Processes that seem to be dead, and whose client sessions may have to end. Despite the similar name, this is
     /// unrelated to `releases`, the attempts to take back.
     pub(super) releasing: Decisions<Host, ()>,
-    /// Grants in flight for tasks that have no id yet, and the chosen nodes.
+    /// Grants in flight for tasks that have no id yet, and the chosen nodes. A *ticket* identifies such a task until
+    /// the entry that records it is applied.
     pub(super) tickets: BTreeMap<Ticket, NodeId>,
     /// The tasks that have found no worker, and whose permits are to be passed on to other tasks.
     pub(super) passed_over: PassedOver,
@@ -159,12 +165,18 @@ impl Master {
             review_at: Nanos::NEVER,
         };
         let (tasks, nodes) = (view.tasks.len() + view.returned.len() + view.waiting.len(), view.nodes.len());
+
+        // Take over the pauses and the queues of waiting tasks. `waiting` has the tasks without an attempt so far.
+        // `returned` has the others, which `decide` reads in batches.
         master.workers.set_pauses(view.waiting.pauses(), view.waiting.version());
         master.live_tasks.renew_fresh(view.waiting);
         master.live_tasks.take_over(view.returned);
+
+        // Take over the workers, and the failures that earlier masters have recorded in their offers.
         master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
-            // A report that does not name its job or tenant would blame the wrong work.
+            // In older cluster versions, a report of failures does not name its job or tenant (its scope). It is then
+            // ignored, because it would blame the wrong tasks.
             if master.records_scopes()
                 && let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind))
             {
@@ -174,11 +186,15 @@ impl Master {
             }
             master.open(session);
         }
+
+        // The resources of stopping attempts still count as taken.
         for stopping in view.stopping {
             master.on_stopping(stopping, effects);
             let held = view.stopping_resources.get(&stopping.fence).cloned().unwrap_or_default();
             master.hold_stopping(stopping.fence, held, view.time);
         }
+
+        // Take over the running tasks: enter each grant into its worker's ledger, and note where the task has failed.
         for task in view.tasks {
             let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
@@ -187,6 +203,7 @@ impl Master {
             master.faults.recall(&task, view.time);
             master.live_tasks.insert(task, view.time);
         }
+
         effects.note(format!("master in epoch {}: {tasks} tasks, {nodes} nodes", master.epoch));
         master.on_link_up(node, effects);
         master
@@ -234,6 +251,8 @@ impl Master {
     ) {
         self.clock.observe(now, time);
         self.passed_over.is_current = false;
+        // Replace the queues of the tasks without an attempt. The call returns true if a pause or the cluster version
+        // has changed.
         if self.live_tasks.renew_fresh(waiting) {
             self.workers.set_pauses(self.live_tasks.pauses(), self.live_tasks.version());
             self.needs_placement = true;
@@ -253,6 +272,8 @@ impl Master {
             incoming.retain(|task| seen.insert(task.ticket));
         }
         incoming.retain(|task| !self.tickets.contains_key(&task.ticket));
+
+        // The number of grants in flight is limited, so prefer the tasks with the highest priority.
         incoming.sort_by_key(|task| Reverse(task.priority));
         incoming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
         if now >= self.hold_until {
@@ -285,6 +306,8 @@ impl Master {
         self.endings.forget_proposals();
         self.releasing.forget_proposals();
         self.expire_after = now;
+
+        // Forget the grants in flight. Their slots become free, and their tasks return to the queues.
         self.tickets.clear();
         self.live_tasks.members.starting.clear();
         let time = self.clock.time(now);
@@ -301,20 +324,28 @@ impl Master {
 
     /// Turns the recorded facts into one proposal, and sends the messages that are due.
     pub(super) fn decide(&mut self, now: Nanos, effects: &mut Effects) {
+        // Bring the indexes, the delay before a lost task moves to another worker, and the periodic work up to date.
         self.workers.refresh(self.clock.time(now));
         self.scale_loss_pause(self.workers.nodes());
         self.run_upkeep(now, effects);
+        // Read the next batch of tasks that had an attempt under an earlier master.
         self.needs_placement |= self.live_tasks.read(&mut self.faults, self.clock.time(now));
+        // Find out where tasks with recorded failures are running, so that the placement need not search for them.
         self.survey_faults();
         // Renewals come first, so that a session that was renewed in time does not expire in the same step.
         self.request_renewals(now, effects);
         if now < self.hold_until {
             return;
         }
+
+        // Make the decisions that depend on time: take attempts back, and record the workers at which tasks keep
+        // failing.
         let mut commands = Vec::new();
         self.take_back_overdue(now);
         self.take_back_spared_of_expired(now);
         self.record_failing(now, effects);
+
+        // Build the proposal. Its results free their slots first, so that its grants can refill them.
         self.propose_decisions(now, &mut commands);
         self.propose_expiry(now, &mut commands);
         self.free_finished_slots(&commands);
@@ -331,12 +362,14 @@ impl Master {
 
     /// Returns the time at which [`Master::decide`] has something to do without further inputs.
     pub(super) fn next_deadline(&self) -> Nanos {
+        // First find the next reason for a proposal. `clock.local` converts a cluster time to this node's clock.
         let first_timeout = self.due.first().map_or(ClusterTime::NEVER, |&(time, ..)| time);
         let expiry = self.clock.local(self.next_expiry + TICK).max(self.expire_after);
         let next = self.clock.local(self.live_tasks.next_wake()).min(self.clock.local(first_timeout)).min(expiry);
         let next = next.min(self.review_at);
         let next = if self.has_immediate_work() { Nanos(0) } else { next };
         let next = if self.has_faults_to_note { next.min(self.note_faults_at) } else { next };
+        // Proposals must wait for `hold_until`, whereas the upkeep and the renewals need not.
         next.max(self.hold_until).min(self.upkeep_at).min(self.renew_at.unwrap_or(Nanos::NEVER))
     }
 
@@ -357,6 +390,7 @@ impl Master {
                 self.on_assigned(*task, effects);
                 self.needs_placement |= self.was_at_grant_limit;
             }
+            // An attempt has ended, and its task waits for another one.
             ClusterChange::Pending { attempt, fence, not_before, failure_history } => {
                 self.learn_timeout(attempt.task, fence, self.clock.time(now));
                 self.end_grant(attempt.task, effects);
@@ -366,16 +400,19 @@ impl Master {
             }
             ClusterChange::HeldBack(task) => {
                 // The task sleeps, or a limit holds it back. A grant may be in flight, and the log will refuse it. If
-                // the task is next in line for the permits, it keeps the resources of that grant as an earmark.
+                // the task is next in line for the permits, the resources of that grant stay reserved (earmarked) for
+                // it.
                 self.earmark_for_claim(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
                 self.needs_placement = true;
             }
+            // A task that was held back may start again.
             ClusterChange::Readmitted(mut task) => {
                 self.workers.set_lacks_permits(task.id, false);
                 let time = self.clock.time(now);
-                // A suspect waits for a worker where nothing else begins, however long it has waited for its permits.
+                // A suspect is a task that may have killed its workers. It waits for a worker where nothing else
+                // begins, however long it has waited for its permits.
                 if task.failure_history.as_deref().is_some_and(is_suspect) {
                     task.not_before = time;
                 }
@@ -409,6 +446,8 @@ impl Master {
                 self.live_tasks.insert(*task, self.clock.time(now));
                 self.needs_placement = true;
             }
+            // The log has accepted or refused a reported result. Count it as a success or failure of its worker, and
+            // tell the worker that it may forget the result.
             ClusterChange::Judged { task, fence, recorded } => {
                 let finish = self.finishes.remove(&(task, fence));
                 if self.live_tasks.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence) {
@@ -427,6 +466,7 @@ impl Master {
             }
             ClusterChange::Stopping(stopping) => self.on_stopping(stopping, effects),
             ClusterChange::Stopped { task, fence } => self.on_stopped(task, fence),
+            // A grant or a release changed nothing, because its preconditions did not hold when it was applied.
             ClusterChange::Void { task, released } => self.on_void(now, task, released),
             // The entry that recorded the task was applied, so its ticket needs no slot any more.
             ClusterChange::Redeemed { ticket } => {
@@ -490,6 +530,7 @@ impl Master {
                 .take_fresh()
                 .map(|((task, fence), &cause)| Command::Master(MasterCommand::Release { task, fence, cause })),
         );
+
         let excuses = std::mem::take(&mut self.excuses).into_iter();
         commands.extend(excuses.map(|(task, fence)| Command::Master(MasterCommand::Excuse { task, fence })));
         let stops = self.stops.take_fresh();
@@ -501,6 +542,8 @@ impl Master {
         );
         commands
             .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
+
+        // Open or change the sessions of nodes and of external (`outside`) workers.
         let ttl = self.node_ttl(self.workers.nodes());
         commands.extend(self.openings.take_fresh().map(|(node, opening)| {
             let SessionChange { incarnation, offer, outside, .. } = opening.clone();
@@ -553,8 +596,9 @@ impl Master {
         self.clock.time(now) > self.next_expiry && now >= self.expire_after
     }
 
-    /// Places ready tasks, if anything has changed. Tasks with a complete earmark go first, then hooks that take the
-    /// next free slot, then all other tasks, and last the hooks that run beyond the slots.
+    /// Places ready tasks, if anything has changed. Tasks whose earmark (reservation) is complete, because all its
+    /// resources are free, go first. Then come the hooks that take the next free slot, then all other tasks, and last
+    /// the hooks that run beyond the slots.
     fn propose_placements(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let time = self.clock.time(now);
         // `wake` makes the tasks ready whose start time has come. The `|` has no short circuit.
@@ -562,9 +606,11 @@ impl Master {
         if !std::mem::take(&mut self.needs_placement) {
             return;
         }
+
         // The worker table builds each of these indexes only if some task needs it.
         if self.live_tasks.has_resources() {
             self.workers.index_resources();
+            // End the earmarks at workers that their tasks have come to avoid because of failures.
             self.end_blamed_earmarks(time);
         }
         if self.live_tasks.has_time_limits() {
@@ -573,15 +619,19 @@ impl Master {
         if self.live_tasks.has_tenants() {
             self.workers.index_tenants();
         }
+
+        // Place the tasks with a complete earmark. Each counts as a turn in fair scheduling.
         let limit = self.remaining_grants(time);
         for placement in placement::place_earmarked(self.cluster_view(time), limit) {
             self.turns.take(&placement.requirements);
             self.reserve(placement, time, commands);
         }
         self.place_hooks(HookSlot::Next, time, commands);
+
+        // Place all other tasks. This may also create earmarks for tasks that do not fit yet.
         let limit = self.remaining_grants(time);
-        // The placement below uses what the ended earmarks have freed. Another one is needed only if a further earmark
-        // is complete.
+        // `reserve` has requested another placement if it has ended an earmark. But the placement below uses the freed
+        // resources already, so the request stands only if a further earmark is complete.
         self.needs_placement &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
         let PlacementPlan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
@@ -590,6 +640,8 @@ impl Master {
         earmarks.into_iter().for_each(|(node, task, kept)| self.workers.earmark(node, task, kept));
         placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         self.place_hooks(HookSlot::Extra, time, commands);
+
+        // Faults lapse and the isolation of a suspect ends without any event, so try again later if tasks still wait.
         let changes_with_time = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
         self.review_at =
             if changes_with_time && self.live_tasks.has_any_ready() { now + REVIEW_INTERVAL } else { Nanos::NEVER };
@@ -619,15 +671,20 @@ impl Master {
         let (attempts, failed_on) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
         self.faults.on_placed(&placement.requirements, Some(placement.task), Site { worker, gpus }, failed_on, time);
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
+
+        // Mark the task as granted, also for its job, and end its earmarks.
         self.live_tasks.reserve(placement.task, placement.node);
         self.live_tasks.members.starting.extend(placement.requirements.job.map(|job| (placement.task, job)));
         self.needs_placement |= self.workers.end_earmarks(placement.task);
+
+        // Take the slot and the resources in the worker's ledger.
         let worker = self.workers.entry(placement.node).or_default();
         worker.count_grant(&placement.requirements);
         let holding = LedgerEntry::new(LedgerStage::Reserved, Some(placement.task), placement.requirements, time);
         worker
             .ledger
             .insert(LedgerKey::Reserved(placement.task), LedgerEntry { gpus, limit: placement.time_limit, ..holding });
+
         commands.push(Command::Master(match gpus {
             GpuSet::NONE => MasterCommand::Assign { attempt, session },
             _ => MasterCommand::AssignGpus { attempt, session, gpus },
@@ -644,6 +701,7 @@ impl Master {
         }
     }
 
+    /// Once per renewal period, drops outdated records about earmarks, external workers, lost contacts and faults.
     fn run_upkeep(&mut self, now: Nanos, effects: &mut Effects) {
         if now >= self.upkeep_at {
             self.upkeep_at = now + self.profile.renewal;

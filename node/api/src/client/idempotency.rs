@@ -1,23 +1,23 @@
 //! Writes that are repeated at another node under a random idempotency key.
 //!
 //! Suppose that a node fails while it handles a write. The client cannot know if the write was executed, so it is *in
-//! doubt*. With an idempotency key, the client can safely try again at another node. `left` is always the time that
-//! remains for the whole request.
+//! doubt*. With an idempotency key, the client can safely try again at another node.
 //!
-//! Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the client first asks
-//! each node if it supports the key. This request also shows that the node is alive and has a quorum.
+//! A cluster forgets old keys, however. So each try also carries `since`, a revision that the cluster had reached
+//! before the write could have been executed, in the header `Idempotency-Since`. If the cluster may have forgotten keys
+//! that were used after that revision, it rejects the write with `compacted` instead of executing it a second time.
 //!
-//! A try fails with a `NodeFailure`. `Final` ends the request, whereas `Later` and `Unreached` allow another try.
-//! `since` is the revision that a try carries, as described below.
+//! `recent_revision` asks a node for this revision before the write is sent. The response also shows that the node is
+//! alive, has a quorum, and supports the key. Nodes and clusters of earlier releases ignore the key, and would execute
+//! a write twice.
+//!
+//! `ask_with_key` makes one try, and `left` is the time that remains for the whole request. The failure `Final` ends
+//! the request, whereas `Later` and `Unreached` allow another try.
 //!
 //! # Invariants
 //!
 //! * Once a try may have been executed, all further tries have its key and its revision, and go only to nodes that
 //!   support them.
-//!
-//! Each try also carries a revision that the cluster had reached before the first try, in the header
-//! `Idempotency-Since`. A cluster forgets old keys. If it may have forgotten keys that were used after that revision,
-//! it rejects the write with `compacted` instead of executing it a second time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -45,13 +45,14 @@ impl WriteIdentity {
         Self { key: format!("{:032x}", rand::random::<u128>()), revision_in_doubt: None }
     }
 
-    /// Completes the last error of a write whose earlier try may have been executed.
+    /// Adds to the last error of a write that it may have been executed, if an earlier try has left it in doubt.
     pub(super) fn explain(&self, error: Diagnostic) -> Diagnostic {
         match error.code {
             _ if self.revision_in_doubt.is_none() => error,
             // The replicated state returns these codes only after it has looked up the idempotency key, so they are the
             // outcome of the write itself and leave no doubt.
             Code::Conflict | Code::NotFound | Code::Held | Code::Fenced | Code::Settled => error,
+            // The client could not learn the outcome before its time ran out, or before the key was forgotten.
             Code::Unreachable | Code::Deadline | Code::Compacted => {
                 Diagnostic { code: Code::Deadline, ..error }.hint(CHECK_FIRST_HINT).maybe_applied(true)
             }
@@ -83,6 +84,7 @@ impl Cluster {
         };
         // Without a revision, the request was not given the key, and is only as repeatable as it was before.
         *is_repeatable = request.is_repeatable;
+
         // With `awaits_commit`, the client keeps waiting at this node as long as the node reaches the master.
         let client = Self { awaits_commit: since.is_some(), ..self.clone() };
         let failure = match client.ask_if_up(index, &request, left.saturating_sub(begin.elapsed())).await {
@@ -94,6 +96,8 @@ impl Cluster {
             Err(NodeFailure::Final(why)) => return Err(NodeFailure::Final(why)),
             Err(failure) => failure,
         };
+
+        // Prepare the next try. It asks this node for a fresh revision, and so checks the node again.
         if failure.maybe_applied() {
             identity.revision_in_doubt = since;
         }

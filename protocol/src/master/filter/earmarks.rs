@@ -1,12 +1,12 @@
 //! The filter rule for earmarks: a task must not delay another task for which the worker's resources are reserved.
 //!
-//! Suppose that a large task has reserved a worker's CPUs with an *earmark*. A small task may still start there if it
-//! leaves enough for the large one, or if its time limit ends before the large task could start anyway. The module
-//! `resources` creates the earmarks.
+//! Suppose that a large task has reserved a worker's CPUs with an *earmark*, and waits until running attempts have
+//! freed them. A small task may still start there if it leaves enough for the large one, or if its time limit ends
+//! before the large task could start anyway. This is known as backfilling. The module `resources` defines the earmarks.
 //!
-//! The large task *collects* its resources as running attempts free them, and its earmark is *complete* when all of
-//! them are free. A *placement* is one pass in which the master assigns waiting tasks to workers, and the *filter*
-//! decides whether a task may go to a given worker.
+//! In each *placement*, a pass that assigns waiting tasks to workers, the master describes a worker with a `Spare`.
+//! `check` decides whether a task may start at that worker, and `end` explains what a refused task waits for. `book`
+//! and `earmark` record the grants and the new earmarks of the pass, so that the following tasks respect them.
 
 use super::{GrantPurpose, PlacementRequest};
 use crate::master::candidates::ClusterView;
@@ -19,7 +19,7 @@ use crate::waits::{Blocker, Unfit, WaitEnd};
 pub(in crate::master) struct Spare<'a> {
     pub(in crate::master) amounts: Resources,
     earmarks: Vec<Earmark>,
-    /// The grants of this placement that hold resources.
+    /// The grants of this placement that hold resources, each as the end of its time limit and its amounts.
     placed: Vec<Booking<'a>>,
 }
 
@@ -34,13 +34,12 @@ impl<'a> Spare<'a> {
 
     /// Refuses a task that could delay the owner of an earmark at this worker.
     pub(super) fn check(&self, task: &PlacementRequest<'_>, now: ClusterTime) -> Result<(), Unfit> {
-        // `end` is the time at which the task's time limit would expire. If a task has no limit, but would pass with a
-        // short one, the refusal is `NO_TIME_LIMIT`, so that its user learns the remedy. The owner of a complete
-        // earmark (`Collect`) always passes.
-        let passes = |end| self.in_the_way(task.class.requirements, end).next().is_none();
+        let delays_nothing = |runs_until| self.in_the_way(task.class.requirements, runs_until).next().is_none();
         match task.class.time_limit.map(|limit| now + limit) {
-            end if task.purpose == GrantPurpose::Collect || passes(end) => Ok(()),
-            None if passes(Some(now)) => Err(Unfit::NO_TIME_LIMIT),
+            // With the purpose `Collect`, the task takes the resources of its own earmark, which are all free.
+            runs_until if task.purpose == GrantPurpose::Collect || delays_nothing(runs_until) => Ok(()),
+            // The task has no time limit, but would pass with a short one. The reason tells its user this remedy.
+            None if delays_nothing(Some(now)) => Err(Unfit::NO_TIME_LIMIT),
             _ => Err(Unfit::EARMARKED),
         }
     }
@@ -48,13 +47,14 @@ impl<'a> Spare<'a> {
     /// Returns what a rejected task waits for: the other tasks that have earmarks at this worker, or the earliest time
     /// by which one of them starts.
     pub(super) fn end(&self, id: TaskId, task: &PlacementRequest<'_>, cluster: ClusterView<'_>) -> WaitEnd {
-        let end = task.class.time_limit.map(|limit| cluster.now + limit);
-        let starts = self.in_the_way(task.class.requirements, end).filter_map(|earmark| earmark.latest_start);
-        let time = starts.min().filter(|&time| time > cluster.now);
-        let tasks = self.binding(task.class.requirements).map(|earmark| cluster.workers.earmarks().task_of(earmark));
-        let tasks =
-            tasks.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.requirements.kind.clone()));
-        WaitEnd::after(tasks).or_at(time)
+        let runs_until = task.class.time_limit.map(|limit| cluster.now + limit);
+        let starts = self.in_the_way(task.class.requirements, runs_until).filter_map(|earmark| earmark.latest_start);
+        let next_start = starts.min().filter(|&time| time > cluster.now);
+
+        let owners = self.binding(task.class.requirements).map(|earmark| cluster.workers.earmarks().task_of(earmark));
+        let blockers =
+            owners.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.requirements.kind.clone()));
+        WaitEnd::after(blockers).or_at(next_start)
     }
 
     /// Counts a grant of this placement against the earmarks.
@@ -63,9 +63,11 @@ impl<'a> Spare<'a> {
         self.placed.push(booking);
     }
 
-    /// Returns true if a task with the requirements `next` would take a resource that the waiting task `id` needs to
-    /// collect. A resource that an older task has earmarked does not count, because `id` could not earmark it anyway
-    /// (M9 in `docs/internals/rules.md`).
+    /// Returns true if the waiting task `id` competes for a resource with another task, whose requirements are `next`:
+    /// the worker's `free` amount is not enough for both.
+    ///
+    /// A resource that an older task has earmarked does not count, because `id` could not earmark it anyway (M9 in
+    /// `docs/internals/rules.md`).
     pub(in crate::master) fn is_contested(
         &self,
         free: &Resources,
@@ -75,9 +77,13 @@ impl<'a> Spare<'a> {
         // The free resources without the amounts that earmarks have reserved (`kept`).
         let mut unreserved = free.clone();
         self.binding(next).for_each(|earmark| unreserved -= &earmark.kept);
+
+        // An earmark reserves devices first, then memory, then CPUs, each only when the earlier ones are free.
+        // `collected_from` returns the amounts that the waiting task would reserve at this stage.
         collected_from(&unreserved, &requirements.resources).iter().any(|(name, amount)| {
-            unreserved.get(name).saturating_sub(amount) < next.resources.get(name)
-                && self.binding(next).all(|earmark| id < earmark.task || earmark.kept.get(name) == 0)
+            let is_too_little_for_both = unreserved.get(name).saturating_sub(amount) < next.resources.get(name);
+            // Each earmark must belong to a younger task, which has a greater id, or reserve none of this resource.
+            is_too_little_for_both && self.binding(next).all(|earmark| id < earmark.task || earmark.kept.get(name) == 0)
         })
     }
 
@@ -93,9 +99,10 @@ impl<'a> Spare<'a> {
             Earmark::new(id, Resources::default()),
             ResourceForecast::new(offer, &cluster.workers[&node].ledger, &self.placed),
         );
+        // Work out the amounts to reserve, from the other earmarks and from the forecast of when resources become free.
         earmark.update(&requirements.resources, &self.earmarks, &forecast);
-        // Only tasks with a time limit may borrow earmarked resources. Until such a task appears, they do not count as
-        // spare.
+        // Only tasks with a time limit may borrow earmarked resources. `are_spare` is false until the first such task
+        // appears, and until then these resources are taken out of the spare amounts.
         if !cluster.workers.earmarks().are_spare {
             earmark.withhold(&mut self.amounts);
         }

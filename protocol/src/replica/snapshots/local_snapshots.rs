@@ -1,16 +1,19 @@
 //! Images that this node saves as its own snapshot or receives from a leader. [`super::snapshot_sender`] handles the
 //! images that it sends. An *image* is the encoded state, divided into chunks.
 //!
-//! A follower that lacks entries which the leader has already removed must fetch the leader's snapshot. It asks for a
-//! few chunks at a time. It gives each chunk to its store and to a decoder, so it holds the whole state when the last
-//! chunk is *staged*, that is, written to disk. Lost chunks are requested again. While chunks arrive, the receiver
-//! continues with the image that it has begun, even if the leader announces (*names*) newer ones. Otherwise, it might
-//! never complete one.
+//! A follower that lacks entries which the leader has already removed must fetch the leader's snapshot. The replica
+//! then calls these methods, most of which are named after the event that they handle:
 //!
-//! A received image passes through three fields. `named` begins a `fetch`, `chunk` receives its chunks, and `staged`
-//! moves the complete image to `ready`. When consensus accepts it, `installing` moves it to the field of that name, and
-//! `install` finally returns the state. The *store* is the driver that writes to the disk. `SnapMeta` describes a
-//! snapshot, and its `last` is the last log entry that the snapshot includes. The `place` of a chunk is its index.
+//! 1. `named`: the leader has announced (*named*) a snapshot. The follower begins to ask for a few chunks at a time.
+//! 2. `chunk`: a chunk has arrived, and goes to a decoder and to the store. Its `place` is its index in the image.
+//! 3. `staged`: the store has written (*staged*) a chunk to disk. After the last one, the decoded state is ready.
+//! 4. `installing`: consensus has accepted the image, and has asked the store to make the installation durable.
+//! 5. `install`: the store has done so, and the replica takes the state.
+//!
+//! `tick` requests lost chunks again. While chunks arrive, the follower continues with the image that it has begun,
+//! even if the leader names newer ones. Otherwise, it might never complete one.
+//!
+//! `SnapMeta` describes a snapshot, and its `last` is the last log entry that the snapshot includes.
 //!
 //! # Invariants
 //!
@@ -48,10 +51,16 @@ pub(in crate::replica) struct LocalSnapshots {
     installing: Option<(SnapMeta, Box<State>)>,
     /// The node's own snapshot that the store is writing.
     saving: Option<SnapMeta>,
-    /// The number of entries, and the number of bytes, that were applied since the last snapshot.
-    applied_since_snapshot: (u64, u64),
+    applied_since_snapshot: AppliedAmount,
     /// True if the next snapshot does not wait for the thresholds.
     is_urgent: bool,
+}
+
+/// An amount of applied log entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct AppliedAmount {
+    entries: u64,
+    bytes: u64,
 }
 
 /// An image that is being received.
@@ -65,7 +74,7 @@ struct IncomingImage {
     number: u64,
     /// The number of chunks, known from the first one.
     count: Option<u32>,
-    /// The number of chunks that were requested.
+    /// The number of chunks that were requested. It is set back to `given_to_store` to request the missing ones again.
     requested: u32,
     /// The number of chunks that were given to the store.
     given_to_store: u32,
@@ -90,7 +99,7 @@ impl LocalSnapshots {
             ready: None,
             installing: None,
             saving: None,
-            applied_since_snapshot: (0, 0),
+            applied_since_snapshot: AppliedAmount::default(),
             is_urgent: false,
         }
     }
@@ -99,8 +108,8 @@ impl LocalSnapshots {
 
     /// Counts an entry that was applied.
     pub(in crate::replica) fn note_applied(&mut self, bytes: usize) {
-        self.applied_since_snapshot.0 += 1;
-        self.applied_since_snapshot.1 += bytes as u64;
+        self.applied_since_snapshot.entries += 1;
+        self.applied_since_snapshot.bytes += bytes as u64;
     }
 
     /// Makes a snapshot due, as soon as it would differ from the last one.
@@ -111,7 +120,8 @@ impl LocalSnapshots {
     /// Returns true if a snapshot should be written now.
     pub(in crate::replica) fn should_save(&self, compaction: Compaction) -> bool {
         let entries = if self.is_urgent { 1 } else { compaction.entries };
-        let is_due = self.applied_since_snapshot.0 >= entries || self.applied_since_snapshot.1 >= compaction.bytes;
+        let is_due =
+            self.applied_since_snapshot.entries >= entries || self.applied_since_snapshot.bytes >= compaction.bytes;
         is_due && self.saving.is_none() && self.fetch.is_none() && self.ready.is_none()
     }
 
@@ -122,7 +132,7 @@ impl LocalSnapshots {
 
     /// Gives a frozen copy of the state to the store, which writes it as a snapshot.
     pub(in crate::replica) fn save(&mut self, meta: SnapMeta, state: &State, effects: &mut Effects) {
-        self.applied_since_snapshot = (0, 0);
+        self.applied_since_snapshot = AppliedAmount::default();
         self.is_urgent = false;
         self.saving = Some(meta.clone());
         effects.images.push(ImageWork::Save { meta, state: Box::new(state.clone()) });
@@ -222,7 +232,7 @@ impl LocalSnapshots {
 
     /// Returns the state of the image that was installed.
     pub(in crate::replica) fn install(&mut self, meta: &SnapMeta) -> Option<State> {
-        self.applied_since_snapshot = (0, 0);
+        self.applied_since_snapshot = AppliedAmount::default();
         self.installing.take().filter(|(held, _)| held == meta).map(|(_, state)| *state)
     }
 
@@ -267,6 +277,7 @@ impl LocalSnapshots {
         self.fetch.as_ref().map_or(Nanos::NEVER, |fetch| fetch.ask_at)
     }
 
+    /// Requests the next chunks, as far as `WANTED_MAX` allows, and restarts the timeout.
     fn ask(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = &mut self.fetch else { return };
         // Only the first chunk is requested until it has revealed the number of chunks.

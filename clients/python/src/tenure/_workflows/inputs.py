@@ -4,9 +4,10 @@ For example, one attempt may pass ``tea, cups``, and the next one ``cups, tea``.
 its own child: a child belongs to one input with the same task type and arguments, at any position. Equal inputs get
 their children in the order of the submission.
 
-``places_of`` does the matching. A *place* is a position in the list of this attempt's calls. It first compares the
-encoded inputs byte by byte. If that leaves a child unmatched or could mislead, it decodes the inputs and compares their
-canonical forms. A task's ``Header`` is sent beside its input, and holds the names of its arguments.
+``places_of`` does the matching, and returns each child's *place*: its position in the list of this attempt's calls. In
+the example, the children ``tea`` and ``cups`` get the places 1 and 0. The function first compares the encoded inputs
+byte by byte. If that leaves a child unmatched or could mislead, it decodes the inputs and compares their canonical
+forms. Decoding needs the task's ``Header``, which is sent beside its input and holds the names of its arguments.
 """
 
 from __future__ import annotations
@@ -31,24 +32,28 @@ def in_fixed_order(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
 
 def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]]) -> list[int | None]:
     """Return the position of the call of each stored child, or ``None``."""
+    # `stored` and `given` list the pairs of task type and encoded input, for the children and for the calls.
     stored = [(child["kind"], decoded(child, "input")) for child in children]
-    sent = [*map(_as_submitted, calls)]
-    given = [it for it, _ in sent]
+    given_with_headers = [*map(_as_submitted, calls)]
+    given = [kind_and_input for kind_and_input, _ in given_with_headers]
     # The task types of the calls that have a header, which carries the names of their arguments.
-    named_kinds = {kind for (kind, _), header in sent if header}
+    named_kinds = {kind for (kind, _), header in given_with_headers if header}
+
     # Most inputs have the same bytes in each attempt, and need no decoding. But after a change in the order of the
     # parameters, a call with named arguments may have the bytes of another call. With such calls, equal bytes count
     # only at equal positions.
     can_compare_bytes = not named_kinds or stored == given[: len(stored)]
     if can_compare_bytes and None not in (places := _places(stored, given)):
         return places
+
+    # Decode both sides with the present signature of each task function, and compare the arguments.
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
-    stored_headers = (_stored_header(it, has_named_calls=it["kind"] in named_kinds) for it in children)
+    stored_headers = (_stored_header(child, has_named_calls=child["kind"] in named_kinds) for child in children)
 
     def canonical(inputs: Iterable[tuple[tuple[str, bytes], Header | None]]) -> list[Hashable]:
         return [(kind, _canonical_input(payload, header, functions.get(kind))) for (kind, payload), header in inputs]
 
-    return _places(canonical(zip(stored, stored_headers)), canonical(sent))
+    return _places(canonical(zip(stored, stored_headers)), canonical(given_with_headers))
 
 
 def _as_submitted(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
@@ -71,6 +76,7 @@ def _stored_header(child: Mapping[str, Any], *, has_named_calls: bool) -> Header
 
 def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int | None]:
     """Return for each stored key the position of an equal given key, or ``None``. Each position is used once."""
+    # The unused positions of each key, in descending order, so that `pop` returns the first one.
     free: dict[Hashable, list[int]] = {}
     for place in reversed(range(len(given))):
         free.setdefault(given[place], []).append(place)

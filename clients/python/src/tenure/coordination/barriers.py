@@ -31,12 +31,14 @@ class Barrier:
         raised, and the barrier may have counted the party. For the options, see :meth:`tenure.Client.lock`.
         """
         passed = self._primitive.claim(Pass, {"parties": self._parties}, timeout, ttl, session)
+        # `leave` compares revisions, so it must ask this cluster, even if `tenure dev` restarts as another one.
         passed._primitive = self._primitive.pinned()
         # Most callers ignore the result, as with `threading.Barrier`. So the pass is released when it is collected: the
         # claim alone in the caller's session, or else the whole session that was opened for it.
-        own = passed.session
-        release = partial(own._release, passed._path) if session else own.close
-        passed._finalizer = weakref.finalize(passed, own._later, release)
+        owner = passed.session
+        release = partial(owner._release, passed._path) if session else owner.close
+        # A finalizer must not block, so `_later` hands the release to another thread.
+        passed._finalizer = weakref.finalize(passed, owner._later, release)
         passed._finalizer.atexit = False
         return passed
 
@@ -68,9 +70,10 @@ class Pass(Guard):
         so that the others may not have waited for it.
         """
         end = end_of(timeout)
+        # Read the holders before the release, because they show to which round this party belongs.
         try:
             view = self._primitive.read()
-            # In a rebuilt cluster, another party may have the same fencing token.
+            # Also check the claim itself: in a rebuilt cluster, another party may have the same fencing token.
             is_held = self._was_held()
         finally:
             self.release()
@@ -78,6 +81,8 @@ class Pass(Guard):
         rounds = [holder["round"] for holder in view["holders"] if holder["fence"] == self.fence]
         if not rounds or not is_held:
             raise Lost(f"the pass for {self._title} had already ended", code="lost", hint=LOSS_HINT)
+
+        # Wait until no holder of that round is left.
         view = self._primitive.read()
         while any(holder["round"] in rounds for holder in view["holders"]):
             if (view := self._primitive.changed(view, end)) is None:
@@ -113,5 +118,6 @@ class AsyncPass(AsyncGuard):
 
     async def leave(self, timeout: float | None = None) -> None:
         """Leave the barrier, and wait until all parties of this round have left or died."""
+        # Mark the release as intended, so that it does not cancel the work that runs under this pass.
         give_up(self._held)
         await in_own_thread(lambda: self._guard.leave(timeout))

@@ -1,9 +1,13 @@
 //! The directory of `--results`. The output of input line N is saved there as `N.out` (or `N.failed`) and `N.err`.
 //!
-//! `tenure map --results DIR` runs one command for each line of its input. A *run* is one invocation of `tenure`, and
-//! the directory may still contain the files of earlier runs. A command's task result contains short output inline, and
-//! only names the file on a node, with its length and hash, for long output. The *index* (see `results_index`) lists
-//! the input line for each file.
+//! `tenure map --results DIR` runs one command for each line of its input, and calls `save` when a command has
+//! finished. Short output is contained in the task's result (*inline*). For long output, the result only gives the
+//! length and the hash of a file on a node, which must be fetched. `save` writes each output to a temporary file (a
+//! *draft*), renames it, and adds it to the *index*, which lists the input line for each file (see `results_index`).
+//!
+//! A *run* is one invocation of `tenure`. The directory may still contain the files of earlier runs, which the user
+//! could mistake for new results. So they are listed at the start, and each file that this run writes, removes or
+//! recognizes is taken off that list (`forget`). `warnings` names the files that are left.
 //!
 //! # Invariants
 //!
@@ -89,6 +93,7 @@ impl ResultsDirectory {
         let saved = self.replace(line, &names, drafts).and_then(|()| results_index::add(&self.path, names[0], input));
         saved.map_err(|error| OutputError::Other(unwritable(&self.path, &error)))?;
         self.has_indexed.set(true);
+        // If the worker has kept only the end of stdout, that part is saved, but the caller still gets an error.
         command.check_whole()
     }
 
@@ -223,7 +228,8 @@ impl Drop for ResultsDirectory {
     }
 }
 
-/// Returns the files for the output of a line, with the file for stdout first.
+/// Returns the files for the output of a line, with the file for stdout first. If the worker has dropped the beginning
+/// of stdout, it goes to `N.failed` even if the task is done.
 fn names_of(line: u64, is_done: bool, command: &CommandOutput) -> Vec<ResultFileName> {
     let stdout = if is_done && command.check_whole().is_ok() { Ending::Out } else { Ending::Failed };
     let stderr = (!command.report.stderr.is_empty()).then_some(Ending::Err);

@@ -4,21 +4,28 @@
 //! should not run again. But the replay may run corrected code that submits different children, so it cannot simply
 //! restart the old ones, its **former children**.
 //!
-//! The children of a step are the members of a job that the parent owns. The replay borrows the job with the former
-//! children, and its attempt submits the step as a new one. A new child that has the number, the task type and the
-//! input of a former child inherits that child's result. If there is no result, it inherits everything that the replay
-//! of a root task would inherit, such as the stored steps. A *root* is a task without a parent.
+//! The children of a step are the numbered members of a job that the parent owns. A replay proceeds as follows:
+//!
+//! 1. The replay borrows the job with the former children, which `children_to_continue` finds.
+//! 2. Its attempt submits the children of the step again, in one or several requests (`part`). `check_continuation`
+//!    refuses a request that would abandon finished work.
+//! 3. `record_member` creates each new child. If it has the number, the task type and the input of a former child, it
+//!    *continues* that child: it inherits the result, or else the stored steps, as a replay of that child would.
+//! 4. `release_former` returns the borrowed job.
+//!
+//! `has_progress` and `preview_children` only inspect the children, to find out what a replay would repeat.
 //!
 //! The cluster compares inputs byte by byte, but the same value can have other bytes after a deployment. So a worker
-//! reads the former children, and submits their stored inputs at their numbers for the values that it finds equal.
+//! first reads the former children (`view_of_former`). Where it finds an equal value, it submits the stored bytes under
+//! the former child's number.
 //!
 //! A `step` of the type `StepRecord` is a step of the workflow. A `step` of the type `Step` is the context of the
-//! command that is being applied. `Tasks::record` creates a task, and `records[…].record()` reads the record of a task.
+//! command that is being applied.
 //!
 //! # Invariants
 //!
-//! * A step never gets all its children unless it continues each former child that has finished work. Otherwise that
-//!   work could run again with new keys.
+//! * A step can complete the submission of its children only if it continues each former child that has finished work.
+//!   Otherwise that work could run again with new idempotency keys.
 //! * A borrowed job belongs to the replay, so it outlasts the record of the original.
 //! * The job is returned to the original task when the step has all its children or is removed. From then on, it is
 //!   removed together with the original task.
@@ -39,6 +46,7 @@ impl Tasks {
     /// Returns the children with which the replay of `dead` can continue this step, in case the replay does not keep
     /// the step's outcome. If `dead` is itself a replay that still borrows former children, it passes those on.
     pub(super) fn children_to_continue(&self, dead: TaskId, step: &StepRecord) -> Option<Former> {
+        // Children are continued only since cluster version 11, and only if the step has no undo task.
         let own_children = || step.children.as_ref().map(|children| (children.job, dead));
         let former =
             step.former_children.or_else(own_children).filter(|_| self.version >= Version::V11 && !step.has_undo);
@@ -52,17 +60,20 @@ impl Tasks {
         Some(StepChildren { job, name: self.jobs.name(job).to_owned(), total })
     }
 
-    /// Refuses new children that leave out a former child with finished work: its number has another task type or
-    /// input, or exceeds the new total.
+    /// Refuses new children that would abandon a former child with finished work. `job` has the former children.
     pub(super) fn check_continuation(&self, job: JobId, part: &NewChildren) -> Result<(), Refused> {
         let may_drop = |number: u64| {
             let mut budget = SEARCH_BUDGET;
             self.jobs.task_of((job, number)).is_none_or(|child| !self.has_finished_work(child, &mut budget))
         };
+
+        // A former child is dropped if the new child with its number has another task type or input.
         for (number, task) in (part.first..=u64::MAX).zip(&part.tasks) {
             let is_continued = self.former_child(job, number, &task.definition.spec).is_some();
             require(is_continued || may_drop(number), RefusalCode::FORMER_CHILD, number)?;
         }
+
+        // It is also dropped if its number exceeds the new total.
         let former_total = self.jobs.counts(job).map_or(0, |counts| counts.total());
         for number in part.total.saturating_add(1)..=former_total {
             require(number - part.total <= DROPPED_MAX && may_drop(number), RefusalCode::FORMER_CHILD, number)?;
@@ -71,8 +82,10 @@ impl Tasks {
     }
 
     /// Returns true if a child or one of its descendants has a result or a step whose work was not undone, or if it has
-    /// restarted, which makes its earlier work final. Each visited task and step uses one unit of `budget`. If that
-    /// runs out, the child is assumed to have finished work.
+    /// restarted, which makes its earlier work final.
+    ///
+    /// Each visited task and step uses one unit of `budget`. If that runs out, the child is assumed to have finished
+    /// work.
     fn has_finished_work(&self, child: TaskId, budget: &mut usize) -> bool {
         let Some(left) = budget.checked_sub(1 + self.count_steps(child) as usize) else { return true };
         *budget = left;
@@ -110,7 +123,8 @@ impl Tasks {
         step.record.former_children.map(|(former, _)| former)
     }
 
-    /// Records the task of a member. Also returns the result with which the caller must end it, if it inherits one.
+    /// Creates the task for the member `number` of a job. `former` is the job with the former children, if there is
+    /// one. Also returns the result with which the caller must end the task, if it inherits one.
     pub(in crate::tasks) fn record_member(
         &mut self,
         former: Option<JobId>,
@@ -118,17 +132,22 @@ impl Tasks {
         TaskDefinition { spec, plan, options }: TaskDefinition,
         step: &mut Step<'_>,
     ) -> (TaskId, Option<Bytes>) {
+        // Without a matching former child, this is an ordinary new task. `Tasks::record` creates it.
         let Some(former_task) = former.and_then(|job| self.former_child(job, number, &spec)) else {
             return (self.record(&spec, Some(&plan), Some(&options.into()), step).task, None);
         };
+
+        // The former child is done. The new task never runs, so it needs no plan.
         if let Some(result) = self.result_of(former_task) {
             return (self.record(&spec, None, Some(&options.into()), step).task, Some(result));
         }
+
+        // The former child has no result. Its steps pass to the id that the new task is about to get.
         let new_id = self.records.last_id().next();
         let inherited = self.inherit_steps(former_task, new_id, options);
-        // The replay of a root derives the idempotency keys of its steps from the options `resumes` and `key_round`,
-        // which refer to the first task in its chain of replays. A child derives them from its `child_key` instead, so
-        // these options are cleared.
+        // The idempotency keys of the steps come from `resumes` and `key_round` in the replay of a task without a
+        // parent, but from `child_key` in a child. So the first two options are cleared. The new child keeps the former
+        // child's key, unless work under that key was undone.
         let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| inherited.child_key.clone());
         let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
@@ -156,9 +175,9 @@ impl Tasks {
             || self.jobs.tasks_of(job).any(|child| has_begun(child) || self.was_interrupted(child))
     }
 
-    /// Adds to the `view` of a step the paths of the finished steps that a replay repeats or keeps in these children
-    /// and their descendants. For example, `orders/charge` is the step `charge` in a child of the step `orders`. If the
-    /// `budget` of visited children and steps runs out, the last paths end with `*`.
+    /// Previews a replay: adds to `view` the paths of the finished steps that the replay would repeat or keep in the
+    /// children in `job` and their descendants. For example, `orders/charge` is the step `charge` in a child of the
+    /// step `orders`. If the `budget` of visited children and steps runs out, the last paths end with `*`.
     pub(super) fn preview_children(&self, job: JobId, path: &str, budget: &mut usize, view: &mut StepRecord) {
         for child in self.jobs.unsuccessful(job) {
             let cost = 1 + self.count_steps(child) as usize;

@@ -1,22 +1,22 @@
 //! Sleeps and signals, and the timers that end them (W3 and W5 in `docs/internals/rules.md`).
 //!
-//! A wait is a step that a timer or a client ends. An attempt begins it with `begin_wait`. A client can end it early
-//! with `signal` or `skip`, even before the attempt has reached it. Such a signal is *plain*: it is stored in the step
-//! with its name, unlike a queued signal (see `signal_queues`). A *race* is a wait for the first of several signals or
-//! steps (see `first`).
+//! Suppose that a workflow waits up to a day for the signal `approved`. Its attempt calls `begin_wait`, which stores
+//! the wait as a step with that name and a timer. The wait then ends in one of three ways:
 //!
-//! The *sources* of a race, in its field `of`, are the names of these signals and steps. A wait is *withdrawn* if the
-//! handler has stopped awaiting it (see `withdrawals`). A step is *resting* while it waits for the retry delay after a
-//! failed try of its code. Its timer is handled here, too. A signal is *unread* if the handler could not decode its
-//! value, which pauses the task.
+//! * A client sends the signal (`signal`). The value becomes the outcome of the step. Such a signal is called *plain*,
+//!   unlike a signal that is added to a queue (see `signal_queues`).
+//! * A client skips the wait (`skip`), which then ends as if it had timed out.
+//! * The timer expires (`follow_waits`). A sleep is a wait that expects no signal, and normally ends in this way.
 //!
-//! The parameter `step` is the context of the command that is being applied, with its time. The step of the workflow is
-//! `target`, and its stored row is `stored`. The time at which a wait ends is a `Moment`: a cluster time or a
-//! wall-clock date, which `plans.cluster_time` converts.
+//! A signal or a skip may arrive before the attempt has reached the wait. It then creates the step, whose `began` stays
+//! `None` until `begin_wait` finds it.
 //!
-//! Three things follow when a wait ends (`on_wait_ended`). `assign_end_order` gives it the next number in the order in
-//! which the task's steps have ended. `offer_to_waits` ends the races that it wins. `wake` resumes the task if it
-//! sleeps on this wait.
+//! A wait may also be a *race*, which ends with the first of several signals or steps (see `first`). Their names are
+//! the *sources* of the race, and are stored in its field `of`.
+//!
+//! In this file, `target` names the step of the workflow, and `stored` is its record together with `until`, the cluster
+//! time or wall-clock date at which it times out. The parameter `step` is not a step of the workflow: it is the context
+//! of the command that is being applied, with its time.
 
 use std::sync::Arc;
 
@@ -46,12 +46,14 @@ impl Tasks {
         until: When,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
+        // The fencing token must belong to the current attempt.
         let attempt = self.attempt_for_steps(target.task, fence)?;
         self.check_may_wait(target.task)?;
 
         // A client that skips a wait before it has begun does not know its kind, so the skip was stored as a sleep.
         let existing = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
         let is_skipped = existing.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
+        // Work on a copy of the stored step, or on a new step. Nothing changes until it is written back.
         let mut stored = self.reach_step(target, if is_skipped { StepKind::Sleep } else { kind })?;
         // The wait has begun before, so this request is a repetition, for example by a later attempt. Only the sources
         // of a race may change.
@@ -59,7 +61,8 @@ impl Tasks {
             return self.change_sources(target, stored, of, step.time);
         }
 
-        // A wait that was withdrawn earlier keeps its original timeout (see `withdrawals`).
+        // A wait that has a timeout without having begun was withdrawn: the handler stopped awaiting it (see
+        // `withdrawals`). When it begins again, it keeps its original timeout.
         let earlier_timeout = stored.until.filter(|_| stored.record.began.is_none());
         let until = earlier_timeout.unwrap_or_else(|| Moment::of(until, step.time));
         let end_time = self.plans.cluster_time(until);
@@ -71,6 +74,7 @@ impl Tasks {
         }
         (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
         (stored.until, stored.record.of) = (Some(until), of.to_vec());
+        // Refuse the wait if it exceeds a limit or the quota.
         self.workflows.admit_step(target, &stored.record)?;
 
         // A signal or a source that has arrived already may end the wait immediately. If the wait was withdrawn,
@@ -107,6 +111,7 @@ impl Tasks {
     pub(super) fn receiver_of_plain(&self, task: TaskId, name: &str, value: &Bytes) -> TaskId {
         let is_same = |step: &StepRecord| matches!(&step.outcome, Some(StepOutcome::Value(known)) if known == value);
         let is_known = self.workflows.step(task, name).is_some_and(|stored| is_same(&stored.record));
+        // Before cluster version 11, a plain signal is never passed on to a replay.
         if is_known || self.version < Version::V11 { task } else { self.receiver_for(task) }
     }
 
@@ -114,9 +119,12 @@ impl Tasks {
     /// nothing.
     pub(super) fn signal(&mut self, target: TargetStep<'_>, value: &Bytes, step: &mut Step<'_>) -> Result<(), Refused> {
         self.stage(target.task).ok_or(Refused::NotFound)?;
+        // If the task is paused because its handler could not decode this signal, a new value replaces the old one.
         if let Some(wait) = self.unread_wait(target.task, target.name) {
             return self.replace_unread(target, wait, value, step);
         }
+
+        // `open` returns a copy of the step, or a new one. The name of a race is not the name of a signal.
         let stored = self.workflows.open(target, StepKind::Signal)?;
         require(stored.record.of.is_empty(), RefusalCode::STEP_KIND, 0)?;
         let outcome = StepOutcome::Value(value.clone());
@@ -124,13 +132,17 @@ impl Tasks {
             Some(known) if *known == outcome => return Ok(()),
             Some(_) if is_on(Bug::OverwritesSignals) => {}
             known => {
+                // Refuse a second, different value.
                 require(!matches!(known, Some(StepOutcome::Value(_))), RefusalCode::SIGNAL_DIFFERS, 0)?;
-                // A withdrawn wait has no timer, but its timeout still counts (W26).
+                // Refuse a signal after the timeout. The time is checked, too, because a wait that the handler has
+                // stopped awaiting has no timer that would end it (W26).
                 let end = stored.until.and_then(|until| self.plans.cluster_time(until));
                 require(known.is_none() && end.is_none_or(|end| step.time < end), RefusalCode::SIGNAL_LATE, 0)?;
             }
         }
+
         self.end_wait_for_client(target, stored, outcome, step)?;
+        // Also wake a task that waits for another signal, because newly deployed code may accept this one there.
         self.wake_for_signal(target.task, step);
         Ok(())
     }
@@ -138,11 +150,14 @@ impl Tasks {
     /// Ends a sleep or a retry delay early, or lets a wait for a signal time out.
     pub(super) fn skip(&mut self, target: TargetStep<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
         let stage = self.stage(target.task).ok_or(Refused::NotFound)?;
+        // If the task is paused because its handler could not decode this signal, the wait times out instead.
         if let Some(wait) = self.unread_wait(target.task, target.name) {
             self.workflows.drop_unread(target.task, &wait.record.name, step.time);
             self.end_pause(target.task, step);
             return Ok(());
         }
+
+        // A step is *resting* if its code has failed, and it waits for the retry delay before its next try.
         let stored = match self.workflows.step(target.task, target.name) {
             Some(stored) if stored.is_resting() && stage.is_final() => return Err(Refused::Ended),
             Some(stored) if stored.is_resting() => {
@@ -182,14 +197,15 @@ impl Tasks {
         Ok(())
     }
 
-    /// Tells the races and the sleeping task that a step has ended.
+    /// Handles the end of a wait: records its position in the order in which the task's steps have ended, ends the
+    /// races that it wins, and resumes the task if it sleeps on this wait.
     pub(super) fn on_wait_ended(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
         self.assign_end_order(task, name);
         self.offer_to_waits(task, name, step);
         self.wake(task, name, step);
     }
 
-    /// Ends a limited number of the waits whose time has come.
+    /// Ends a limited number of the waits and retry delays whose time has come.
     pub(crate) fn follow_waits(&mut self, now: ClusterTime, step: &mut Step<'_>) {
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some((due, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
@@ -203,8 +219,9 @@ impl Tasks {
                 self.workflows.edit(task, &name, |StoredStep { record, .. }| {
                     // A race compares the ends of sleeps. So a sleep ends at its due time, and not at the time of this
                     // entry, which may be delayed (W17).
-                    let began = record.began.filter(|_| has_races && record.kind == StepKind::Sleep);
-                    record.end(StepOutcome::Elapsed, began.map_or(step.time, |began| due.max(began)));
+                    let sleep_began = record.began.filter(|_| has_races && record.kind == StepKind::Sleep);
+                    let ended_at = sleep_began.map_or(step.time, |began| due.max(began));
+                    record.end(StepOutcome::Elapsed, ended_at);
                 });
                 self.on_wait_ended(task, &name, step);
             }
@@ -214,6 +231,8 @@ impl Tasks {
     /// Returns the time at which the master should next propose the command `Expire`: when a wait ends or a retired
     /// idempotency key expires, or immediately if rows of removed tasks (`discarded`) have yet to be deleted.
     pub(in crate::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
+        // `lines` tracks the idempotency keys of workflows and their replays. A key is retired when its work was
+        // undone.
         if self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty() {
             earliest([self.first_timer().map(|(time, _)| time), self.workflows.lines.retired.next_expiry()])
         } else {
