@@ -1,14 +1,16 @@
-//! The tables in the redb file of a [`super::DiskStore`]. `meta` has one row for each single value. `log` has one row
-//! per entry, with its index as the key, and then one row with the extent of the log. Snapshots have a table of their
-//! own, see [`super::snapshots`].
+//! The tables in the redb file of a [`super::DiskStore`], which holds a node's log and votes.
 //!
-//! The extent is in `log`, after the entries, because a commit rewrites the page of the newest entry anyway. So an
-//! append changes one page of one table.
+//! * `meta` has one row for each single value, such as the node's id. The constants at the end of this file list them.
+//! * `log` has one row per entry, with its index as the key. Its last row is the *extent*, which says where the log
+//!   begins and ends. The extent is stored there because a commit rewrites the page of the newest entry anyway, so an
+//!   append changes one page of one table.
+//! * Snapshots have a table of their own, see [`super::snapshots`].
 //!
-//! The *extent* says where the log begins and ends. `TableReader` reads one committed state of the file, and
-//! `TableWriter` changes it within one `transaction`. A `Persist` is a *batch* of changes that consensus wants to make
-//! durable. To *sweep* is to remove a limited number of rows that are not needed any more. The *journal* is a separate
-//! file with the changes since the last commit of this one, and its *round* numbers the times that it was begun anew.
+//! `TableReader` reads one committed state of the file. To change the file, the store calls `transaction`, and passes
+//! the batches of changes from consensus (`Persist`) to `TableWriter::change_log`.
+//!
+//! The changes since the last commit of this file are in a separate file, the *journal*. Each time that the journal
+//! starts anew, it gets the next *round* number.
 //!
 //! # Invariants
 //!
@@ -204,17 +206,21 @@ impl TableWriter<'_> {
 
     fn apply_batch(&self, log: &mut RowTable<'_, u64>, batch: &Persist, before: Extent) -> Result<Extent, StoreError> {
         let mut extent = before;
+        // A bootstrap starts the log anew.
         if batch.genesis.is_some() {
             self.truncate(log, Index(0))?;
             extent = Extent { base: GENESIS, last: GENESIS.index, ..extent };
         }
+        // The entries from an index on are discarded.
         if let Some(from) = batch.truncate_from.filter(|from| *from <= extent.last) {
             self.truncate(log, from)?;
             extent.last = extent.base.index.max(Index(from.0.saturating_sub(1)));
         }
+        // A received snapshot replaces the beginning of the log, or all of it.
         if let Some(meta) = &batch.install {
             extent = self.install(log, meta, extent)?;
         }
+        // A compaction only moves the base. `sweep_log` removes the rows later.
         if let Some(base) = batch.compact_to.filter(|base| *base > extent.base) {
             extent = Extent { base, last: extent.last.max(base.index), ..extent };
         }

@@ -1,22 +1,22 @@
 //! The master's handling of nodes: their links, and the sessions of their workers.
 //!
-//! A worker sends `Hello` with its offer. The master proposes to open a session for it, and responds with `Welcome`
-//! once that *opening* is applied. The worker then renews the session regularly, and each confirmed renewal gets
-//! another `Welcome`.
+//! A worker may run attempts only while it has a session. Suppose that a new worker connects:
 //!
-//! A worker that leaves sends `Goodbye`. In the identifiers, "outside" means an external worker.
+//! 1. It sends `Hello` with its offer. `on_hello` decides to open a session. This decision, an *opening*, stays in
+//!    `openings` until the log has applied it.
+//! 2. `on_node_opened` sees the applied entry, and calls `welcome`. That sends `Welcome`, and dispatches the worker's
+//!    attempts.
+//! 3. The worker regularly asks to renew its session. `on_renew` notes the request in the worker's field `asked`.
+//! 4. `request_renewals` passes the requests of all workers to the replica together, and moves each from `asked` to
+//!    `proposed`. When the replica has confirmed a renewal, `on_renewed` sends another `Welcome`.
+//! 5. The worker leaves with `Goodbye` (`on_goodbye`), or it is lost. Either way, `on_node_ended` sees the end of its
+//!    session applied.
 //!
-//! The master collects renewals, and passes them to the replica together. A worker's field `asked` has the time of a
-//! renewal that is still to be passed on, and `proposed` the time of one that awaits the replica's confirmation. Both
-//! are the worker's own time of sending (`sent`). The welcome repeats it, and the worker counts its lease from there.
+//! Each request carries `sent`, the time at which the worker sent it, by the worker's own clock. This time is the value
+//! of `asked` and `proposed`. The welcome repeats it, and the worker counts its lease from there.
 //!
-//! A hello goes through `on_hello`, which adds the wanted session to `openings`, the decisions that the log has not
-//! applied yet. `on_node_opened` sees that entry applied. A renewal goes through `on_renew`, `request_renewals` and
-//! `on_renewed`. Both paths end in `welcome`.
-//!
-//! The hello and each renewal are *reports*: they list the attempts that the worker holds, and `reconcile` compares
-//! that list with its grants. `needs_placement` makes the master look for tasks to assign again. An external worker has
-//! an id of the type `NodeId`, too, and its `route` names the node that relays its messages.
+//! In identifiers, "outside" means an external worker. Such a worker has a `NodeId`, too, but no link: its `route`
+//! names the node that relays its messages. Setting `needs_placement` makes the master look for tasks to assign again.
 //!
 //! # Invariants
 //!
@@ -69,34 +69,41 @@ impl Master {
         }
         let session_incarnation =
             self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|session| session.incarnation);
-        // This is a late hello from an earlier process of the node.
+        // Ignore a late hello from an earlier process of the node.
         if session_incarnation.is_some_and(|known| known > incarnation) {
             return;
         }
-        let outside = self.workers.get(&node).and_then(|worker| worker.outside());
-        if outside.is_none() && session_incarnation.is_some_and(|known| known < incarnation) {
-            // The node has restarted. Take back the attempts whose tasks must not be blamed for that death, before the
-            // end of the old session counts against them.
+        let is_external = self.workers.get(&node).and_then(|worker| worker.outside()).is_some();
+        if !is_external && session_incarnation.is_some_and(|known| known < incarnation) {
+            // The node has restarted. The end of its old session will count as a worker's death against every task that
+            // ran there. So first take back the attempts of the tasks that are spared from this blame.
             self.take_back_spared(now, node);
         }
+
+        // Record the hello. It shows that the worker is alive, and the worker now waits for a new welcome.
         let worker = self.workers.entry(node).or_default();
         worker.greeted = Some(incarnation);
-        // `nesting` reserves the slots that waiting parents lend for tasks that are nested more deeply. It is dropped
-        // in an older cluster, where a child has the depth of its parent, and would not get the lent slot.
+        // With `nesting`, a slot that a waiting parent has lent goes only to a more deeply nested task, such as its
+        // child. In an older cluster version, a child has the same depth as its parent and would never get that slot,
+        // so the field is dropped there.
         worker.offer = WorkerOffer { nesting: offer.nesting.filter(|_| self.live_tasks.has_depths()), ..offer };
         worker.is_welcome = false;
         worker.is_dead = false;
         worker.is_full = false;
         self.needs_placement = true;
+
+        // If this process has a session already, the hello counts as a renewal, which is passed on without delay.
         if worker.session_of(incarnation).is_some() {
             worker.asked = Some(sent);
             self.renew_at = Some(now);
         }
+        // Decide on an opening, unless the process has a session with this offer already.
         self.record_offer(now, node, Some(sent));
+        // Compare the attempts that the worker holds with its grants, so that missing ones are dispatched again.
         self.reconcile(report, None, effects);
     }
 
-    /// Handles a worker's request to renew its session.
+    /// Handles a worker's request to renew its session. `seen` is the highest fencing token that the worker has seen.
     pub(super) fn on_renew(
         &mut self,
         now: Nanos,
@@ -115,7 +122,9 @@ impl Master {
         self.renew_at.get_or_insert(now + self.profile.heartbeat);
         // Act on the report only if this process has sent its hello on the current link.
         if worker.greeted == Some(incarnation) {
+            // A worker that has handed back an attempt because it was full may get attempts again after this report.
             self.needs_placement |= std::mem::take(&mut worker.is_full);
+            // Update the offer and the TTL of the session if they are outdated, and dispatch lost attempts again.
             self.correct_offer(now, node);
             self.reconcile(report, Some(seen), effects);
         }
@@ -140,6 +149,7 @@ impl Master {
             effects.note(format!("{node}{name} has opened a session with {} slots", offer.slots));
             // A new session begins without the failures that were counted against this node.
             self.faults.clear(node);
+            // `flapping` tracks the workers that lose one session after another, and pauses them.
             if let Some(pause) = self.workers.flapping.on_opened(&session, self.clock.time(now)) {
                 effects.publish.push(Event::Warning(format!(
                     "{node}{name} keeps losing contact with the master; for the next {} s, it gets only tasks that no \
@@ -150,8 +160,13 @@ impl Master {
         }
         self.open(session);
         self.needs_placement = true;
+        // Check later if the log must record that this node has begun or ceased to fail its tasks.
         self.has_faults_to_note = true;
-        let Some(&SessionChange { incarnation: requested_incarnation, sent, at, .. }) = self.openings.get(&node) else {
+
+        // The pending opening is finished if this entry is that opening, or belongs to a newer process of the node.
+        let Some(&SessionChange { incarnation: requested_incarnation, sent, at: requested_at, .. }) =
+            self.openings.get(&node)
+        else {
             return;
         };
         let is_requested_opening = requested_incarnation == incarnation
@@ -159,17 +174,19 @@ impl Master {
         if requested_incarnation < incarnation || is_requested_opening {
             self.openings.remove(&node);
         }
-        // Opening and changing a session renews it. The deadline shows if this entry is at least as new as the worker's
-        // request. Only then may the worker count the time to live from `sent`.
+
+        // `sent` is set if a worker waits for a welcome, and the worker will count a full TTL from that time. This is
+        // safe only if the session lasts a full TTL from the arrival of the request. An earlier entry with the same
+        // offer has an earlier deadline, and so does not qualify.
         if let Some(sent) = sent
             && is_requested_opening
-            && deadline >= at + ttl
+            && deadline >= requested_at + ttl
         {
             self.welcome(node, ToWorker::Welcome { epoch: self.epoch, incarnation, session: id, ttl, sent }, effects);
         }
     }
 
-    /// Handles the replica's response to a renewal.
+    /// Handles the replica's response to a renewal. `lease` is `None` if the replica has not confirmed it.
     pub(super) fn on_renewed(
         &mut self,
         now: Nanos,
@@ -205,6 +222,7 @@ impl Master {
         let has_left = self.endings.remove(&session).is_some();
         let Some(node) = self.sessions.remove(&session) else { return };
         if !has_left {
+            // The external workers of this node count as dead, too, unless they can move to another node.
             self.lose_outside_at(now, node);
         }
         if let Some(worker) = self.workers.get_mut(&node)
@@ -216,8 +234,8 @@ impl Master {
             let is_lost = !has_left || (worker.has_lost_attempt && ended.outside.is_some());
             self.workers.flapping.on_ended(&ended, is_lost, self.clock.time(now), &self.profile);
         }
-        // A job may have reserved a place for a member that only this worker could run. A task may have waited for this
-        // worker, because all others have declined it.
+        // Even the loss of a worker can let other tasks start. A job may have reserved capacity for a task that only
+        // this worker could run. And a task may have waited for this worker, because all others have declined it.
         self.needs_placement |= self.live_tasks.has_resources() || self.live_tasks.has_any_ready();
         self.forget_if_unused(node);
     }
@@ -248,6 +266,7 @@ impl Master {
     pub(super) fn open(&mut self, mut session: NodeSession) {
         self.sessions.insert(session.session, session.node);
         let worker = self.workers.entry(session.node).or_default();
+        // An external worker is reached through the node of its latest move.
         if worker.route.is_none_or(|route| route.moves < session.incarnation) {
             worker.route = session.outside.as_ref().map(|it| RelayNode { via: it.via, moves: session.incarnation });
         }
@@ -255,6 +274,7 @@ impl Master {
         if let Some(known) = worker.session.as_ref().filter(|known| known.session == session.session) {
             session.deadline = session.deadline.max(known.deadline);
         }
+        // If the session replaces a different one, forget the old session and its pending renewals.
         if let Some(old) = worker.session.replace(session)
             && worker.session.as_ref().is_some_and(|new| new.session != old.session)
         {
@@ -299,6 +319,7 @@ impl Master {
         self.workers.entry(node).or_default().relink(is_linked);
         for (fence, task) in self.grants_of(node) {
             match self.live_tasks.granted(task) {
+                // The grant was sent on the earlier link. Whether the worker has received it is unknown.
                 Some((_, _, DispatchState::OnThisLink | DispatchState::Missing | DispatchState::Again)) => {
                     self.live_tasks.set_dispatch(task, DispatchState::Earlier)
                 }

@@ -1,16 +1,19 @@
-//! Links between processes, with ractor_cluster sessions over our own streams.
+//! The links between processes over TCP. This file starts them, holds the state that their async tasks share, and
+//! implements the trait `Links`, through which the rest of the node sends messages.
 //!
-//! 1. The accept loop and the diallers exchange hellos and decide which streams become links. With a secret, both sides
-//!    first do a TLS handshake.
-//! 2. A session of ractor_cluster gets the stream, behind a guard. It connects the gateways of the two processes, and
-//!    no other actors.
-//! 3. A monitor watches each link. If the peer's side closes it, the monitor searches for evidence of death.
+//! Suppose that node A wants a link to node B:
 //!
-//! A *dialler* is the async task that connects to one *target*, an address to which this process wants a link. A
-//! *caller* is the process at the other end of an accepted connection. The *guard* wraps the socket, so that we notice
-//! its end and can close it at any time (see `stream.rs`). A *session* is ractor_cluster's actor for one connection,
-//! and is unrelated to the sessions of clients. A *gateway* is the actor that receives a process's messages from its
-//! peers. The `table` holds the current link to each peer, even before that link is up.
+//! 1. A passes B's address, a *target*, to `set_targets`. That spawns a *dialler*, the async task that connects to it.
+//!    B's accept loop sees A as a *caller*.
+//! 2. With a secret, both sides do a TLS handshake. Then they exchange hellos, and decide if the stream becomes a link.
+//! 3. On each side, `SharedLinkState::begin` enters the link into the `table`, which holds the current link to each
+//!    peer, and spawns a monitor for it.
+//! 4. A ractor_cluster session gets the stream. It connects the gateways of the two processes, the actors that receive
+//!    the messages of peers. This session is an actor, and is unrelated to the sessions of clients.
+//! 5. If the peer closes the link, the monitor searches for evidence of death.
+//!
+//! The socket stays wrapped in a *guard*, so that we notice its end and can close it while ractor_cluster owns the
+//! stream.
 //!
 //! # Invariants
 //!
@@ -144,8 +147,9 @@ struct SharedLinkState {
     cookie: String,
     tls: Option<Arc<Tls>>,
     insecure: bool,
-    /// The list of the workers that may have links. Unset if this process does not have it.
+    /// The workers that have joined with a join token, and so may have links. Unset if this process has no such list.
     gate: OnceLock<JoinGate>,
+    /// The requests for task logs, outputs and files, which use separate connections.
     exchanges: Exchanges,
     /// The callers that were logged because they got no link, with the reason.
     logged_refusals: Mutex<Warnings>,
@@ -155,7 +159,9 @@ struct SharedLinkState {
     admission: tokio::sync::Mutex<()>,
     /// The peers that have closed their links, and for which no evidence of death was reported yet.
     suspects: Mutex<evidence::Suspects>,
+    /// The failures of links, which `troubles` reports.
     failures: Mutex<LinkFailures>,
+    /// The packet loss of links, which `troubles` reports.
     losses: Mutex<PacketLosses>,
     /// Counts the changes that may give the diallers something to do.
     changes: watch::Sender<u64>,
@@ -282,6 +288,8 @@ impl Links for ClusterLinks {
         states.retain(|addr, _| wanted.contains_key(addr));
         for (addr, expected) in wanted {
             if let Some(state) = states.get_mut(&addr) {
+                // If another node is expected at the address, forget the results of earlier dials, but keep the
+                // dialler.
                 if state.expected != expected {
                     let TargetState { dialler, reported, .. } = *state;
                     *state = TargetState { dialler, expected, reported, ..TargetState::default() };
@@ -317,6 +325,7 @@ impl Links for ClusterLinks {
     }
 
     fn probe(&self, node: NodeId) {
+        // If the node has closed its link, connect to it repeatedly. A refused connection is evidence of its death.
         let suspect = self.shared.suspects.lock().get(node);
         if let Some(peer) = suspect {
             evidence::ask_for_a_while(self.shared.clone(), peer);
@@ -365,7 +374,7 @@ impl Drop for ClusterLinks {
 }
 
 impl SharedLinkState {
-    /// Turns a stream on which both sides agreed into a link, if it is still wanted.
+    /// Turns a stream on which both sides agreed into a link, unless the table keeps its existing link to that peer.
     fn begin(
         self: &Arc<Self>,
         stream: HelloStream,
@@ -378,6 +387,7 @@ impl SharedLinkState {
         let Hello { node, incarnation, role, gateway, link: peers_name, .. } = theirs;
         let peers_gateway = Arc::new(PeerGateway::new(gateway_name(node, incarnation, gateway)));
         let LinkStream { guard, ended, halves } = stream.into_link(peers_gateway.clone());
+        // The generation numbers the links of this process.
         let generation = next_generation();
         let wire = GatewayWire { peer: peers_gateway.clone(), guard: guard.clone() };
         // The two names are the random numbers for this link that each side has sent in its hello.
@@ -389,7 +399,7 @@ impl SharedLinkState {
             LinkMonitor { shared: self.clone(), link: link.clone(), guard, ended, is_dialled_by_us, peers_gateway };
         tokio::spawn(self.fatal.guard("the monitor of a link", monitor.run(halves)));
         self.changed();
-        // An operator may have removed a worker since its hello was checked.
+        // Close the link again if an operator has removed this worker since its hello was checked.
         self.end_removed(&[link]);
     }
 
@@ -426,6 +436,7 @@ impl SharedLinkState {
     }
 }
 
+/// Binds the socket that accepts links. A client accepts none, and gets `None`.
 fn listener(role: LinkRole, listen: SocketAddr, may_leave_machine: bool) -> Result<Option<TcpListener>, StartError> {
     if role == LinkRole::Client {
         return Ok(None);

@@ -1,4 +1,8 @@
-//! The settings that all subcommands share.
+//! The settings that all subcommands share, and the choice of the cluster that a command contacts.
+//!
+//! Two sorts of file can name a cluster, so that the user needs no flags. A `SavedContext` has the nodes and
+//! credentials that the user has saved under a name. A `Context` is written by `tenure dev` or `tenure demo`, for a
+//! cluster that runs on this machine.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -54,6 +58,8 @@ impl CommandFrame {
     ///
     /// If an address is invalid, or if the context cannot be used.
     pub(crate) fn authority_file(&self) -> Result<Option<PathBuf>, Diagnostic> {
+        // The file from the flags takes precedence, unless only this process can read it, like a pipe. The file of the
+        // saved context counts only if it belongs to this user or to root.
         let saved = self.find()?.1.and_then(|saved| saved.own_authority_file().map(PathBuf::from));
         Ok(self.credentials.lasting_authority_file().or(saved))
     }
@@ -75,17 +81,19 @@ impl CommandFrame {
     /// cluster than the chosen context. So its credentials are then used only with `--context`.
     fn find(&self) -> Result<(Cluster, Option<SavedContext>), Diagnostic> {
         let name = self.credentials.context.as_deref();
-        let (mut nodes, mut place) = (self.listed_nodes(), "--node");
+        let (mut nodes, mut source) = (self.listed_nodes(), "--node");
         if nodes.is_empty() && name.is_none() {
             nodes = std::env::var("TENURE_NODES").map(|text| listed(&text)).unwrap_or_default();
-            place = "TENURE_NODES";
+            source = "TENURE_NODES";
         }
         let saved = if nodes.is_empty() || name.is_some() { contexts::find(name)? } else { None };
         if let Some(saved) = saved.as_ref().filter(|_| nodes.is_empty()) {
-            (nodes, place) = (saved.nodes.clone(), "the context");
+            (nodes, source) = (saved.nodes.clone(), "the context");
         }
         if !nodes.is_empty() {
-            return Ok((Cluster::checked(nodes, place)?.or_local(), saved));
+            // `source` appears in the error for an invalid address. With `or_local`, a loopback address can also reach
+            // a local HTTPS node through its Unix socket.
+            return Ok((Cluster::checked(nodes, source)?.or_local(), saved));
         }
         let cluster = match Context::load()? {
             Some(context) if !context.nodes.is_empty() => Cluster::new(context.nodes),

@@ -113,9 +113,11 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
     Ok(exit)
 }
 
-/// Reads a task with returned files again if it came from a long poll, whose response omits the task's options and its
-/// schedule or job. Without the schedule or job, a fetch mistakes the files that earlier runs have returned for new
-/// source files, and touches them.
+/// Returns an ended task with its *origin*, the schedule or job that has submitted it, if the task has returned files.
+///
+/// Fetching the files needs the origin, to recognise the files that earlier runs have returned. It would otherwise take
+/// them for new source files, and touch them. The response to a long poll omits the origin, as well as `options`, so
+/// such a task is read again.
 async fn with_origin(ended: Document<Task>, frame: &CommandFrame) -> Result<Document<Task>, Diagnostic> {
     if ended.options.is_some() || !CommandOutput::of(&ended).has_returned_files() {
         return Ok(ended);
@@ -204,6 +206,7 @@ pub(crate) async fn print_end(
     let mut transfer_result = if matches!(output.format(), Format::Table | Format::Wide) {
         let mut copied = CopiedPrefix::default();
         let stdout_result = outputs.print_stdout(&task_output, &mut copied).await;
+        // `is_in_line` is true if the last printed line has no newline.
         if copied.is_in_line && (is_one_of_several || output.has_terminal()) {
             output.bytes(b"\n");
         }
@@ -216,6 +219,7 @@ pub(crate) async fn print_end(
         Ok(())
     };
     if files == ReturnedFiles::Fetch {
+        // The 0 stands for a single task, as opposed to a numbered line of `tenure map`.
         transfer_result = transfer_result.and(outputs.fetch_returned(&task_output, 0).await);
     } else if task_output.has_returned_files() {
         cut::mention_returned_files(task, output);
@@ -334,6 +338,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
             }
         }
     }
+    // Warn if the stored result lacks a part of the output, and say how to get the rest.
     cut::check(task, output);
 }
 
@@ -403,17 +408,19 @@ fn print_facts(task: &Document<Task>, output: &Output) {
 /// Says how many retries are used, how long they wait, and how many workers have died.
 pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> String {
     let Budget { retries, failures, backoff_ms, worker_deaths, worker_deaths_max } = *budget;
-    let first = times::exact(backoff_ms);
+    let first_delay = times::exact(backoff_ms);
     let bound = backoff_max_ms.map(|max_ms| format!(", up to {}", times::exact(max_ms))).unwrap_or_default();
     let pause = match retries {
         0 => String::new(),
-        1 => format!(", after {first}"),
-        _ => format!(", the first after {first} and each later retry after twice the previous delay{bound}"),
+        1 => format!(", after {first_delay}"),
+        _ => format!(", the first after {first_delay} and each later retry after twice the previous delay{bound}"),
     };
     let used = failures.min(retries);
-    let limit = if worker_deaths > worker_deaths_max { String::new() } else { format!(" of {worker_deaths_max}") };
-    let share = if retries == u32::MAX { "used, without limit".to_owned() } else { format!("of {retries} used") };
-    format!("retries: {used} {share}{pause}; dead workers: {worker_deaths}{limit}")
+    let deaths_limit =
+        if worker_deaths > worker_deaths_max { String::new() } else { format!(" of {worker_deaths_max}") };
+    let retries_limit =
+        if retries == u32::MAX { "used, without limit".to_owned() } else { format!("of {retries} used") };
+    format!("retries: {used} {retries_limit}{pause}; dead workers: {worker_deaths}{deaths_limit}")
 }
 
 /// Prints the CPU time and the peak memory of an ended command, as far as they are known.

@@ -4,16 +4,21 @@
 //! hosts with it. The cluster divides the type's shards among these sessions, and each node runs the actors of its
 //! shards. A node that shuts down first *drains*: it hands its shards over to the other hosts.
 //!
-//! `ActorHosts::start` spawns `host_until_leaving` for each type. That loop calls `join`, which opens a `HostSession`
-//! (variables call it `member`), and then `serve`, until the session ends. For durable actors and singletons, `serve`
-//! calls `drive`, which runs the state machine `ActorHost`. The machine gives *orders*: fetch messages from the
-//! mailboxes, run a batch of them, report its turns to the cluster. An `ActorRunner` carries out those orders that
-//! need the application's code. Sharded actors bring their own loop.
+//! `ActorHosts::start` spawns one task for each type. Read its code from the outside in:
 //!
-//! A graceful shutdown has two phases. In `quiesce`, the actors finish the work that they have, and the singletons
-//! stop. In `drain`, the node gives up its shards. Both talk to the hosting tasks through a `HostLifecycle`, whose
-//! cancellation tokens serve as one-time signals: `joined.cancel()` announces that the node has joined, and cancels
-//! nothing.
+//! 1. `Hosted::host_until_leaving` repeats the next two steps, with one session after another.
+//! 2. `Hosted::join` opens a `HostSession`, and joins the set of hosts with it.
+//! 3. `Hosted::serve` hosts the actors until that session ends. Sharded actors bring their own loop for this. Durable
+//!    actors and singletons use `HostSession::drive`.
+//! 4. `drive` runs the state machine `ActorHost`, and carries out its *orders*: fetch messages from the mailboxes, run
+//!    a batch of them, report the turns to the cluster. An `ActorRunner` calls the application's code.
+//!
+//! For a graceful shutdown, the node calls two methods of `ActorHosts`. In `quiesce`, the actors finish the work that
+//! they have, and the singletons stop. In `drain`, the node gives up its shards.
+//!
+//! These two methods talk to each hosting task through a `HostLifecycle` (`signals`). Its cancellation tokens serve as
+//! one-time signals, and cancel nothing: `joined.cancel()` announces that the node has joined, and `joined.cancelled()`
+//! waits for that announcement.
 //!
 //! # Invariants
 //!
@@ -52,6 +57,7 @@ use crate::error::Error;
 pub struct Hosted {
     /// The name of the actor type, which also identifies its set of hosts.
     pub kind: SetId,
+    /// The version that the application has declared for the type. The nodes with the highest version host it.
     version: u32,
     shards: u32,
     /// True if the session may end on evidence that this node has died.
@@ -73,10 +79,11 @@ enum SessionDriver {
 type NewRunner = dyn Fn(HostSession) -> Box<dyn ActorRunner> + Send + Sync;
 
 /// The code of the application, for the life of one session. It carries out the [`HostOrder`]s of the same names.
+/// `start` and `stop` apply to the instance of a singleton, which is identified by its fencing token.
 pub(super) trait ActorRunner: Send {
     fn start(&mut self, _: Fence, _: &mut HostFutures) {}
 
-    fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures);
+    fn run(&mut self, batch: MessageBatch, futures: &mut HostFutures);
 
     fn stop(&mut self, _: Fence) {}
 
@@ -86,8 +93,7 @@ pub(super) trait ActorRunner: Send {
     }
 }
 
-/// The requests and handlers that a host has in progress. This file calls them *jobs*; they are unrelated to the jobs
-/// of tasks. An error in one of them ends the host.
+/// The requests and handlers that a host has in progress. An error in one of them ends the host.
 pub(super) type HostFutures = JoinSet<Result<(), Error>>;
 
 /// The inputs for the host, which are the results of its `HostFutures`. Their number is bounded, because each one
@@ -182,12 +188,10 @@ impl ActorHosts {
         (!self.kinds.is_empty()).then(|| Joining(self.kinds.clone()))
     }
 
-    /// Lets the work of the sharded actors come to an end while all of them still run, because their handlers may need
-    /// each other, and no other node may be left to host them. `flush` delivers the messages that they send meanwhile.
-    /// The turns of durable actors that are running then may need them, too, and so they finish next.
+    /// Lets the actors finish their work before the node gives up any shard. Cancellation safe.
     ///
-    /// The singletons stop after the sharded actors have quiesced, but before these stop: sharded actors may call
-    /// singletons, and a singleton's `post_stop` may call sharded actors. Cancellation safe.
+    /// The sharded actors keep running throughout, because the other actors may call them, and no other node may be
+    /// left to host them. After each phase, `flush` delivers the messages that were sent to sharded actors meanwhile.
     pub async fn quiesce<F: Future>(&self, flush: impl Fn() -> F) {
         let mut limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
         // Only sharded actors set a limit. Without them, there is something to wait for only if a running turn of a
@@ -196,11 +200,18 @@ impl ActorHosts {
             limit = RUNNING_TURNS_MAX;
         }
         let steps = async {
+            // The sharded actors finish their work. Each of their hosts then drops its receiver, and the channel
+            // closes.
             self.kinds.iter().for_each(|kind| kind.quiescing.send_modify(|is_quiescing| *is_quiescing = true));
             future::join_all(self.kinds.iter().map(|kind| kind.quiescing.closed())).await;
             flush().await;
+
+            // The running turns of durable actors finish.
             future::join_all(self.kinds.iter().map(|kind| kind.await_running_turns())).await;
             flush().await;
+
+            // The singletons stop last, because the work above may have called them. Their `post_stop` can still call
+            // sharded actors.
             self.singletons.iter().for_each(|kind| kind.leaving.cancel());
             future::join_all(self.singletons.iter().map(|kind| kind.ended.cancelled())).await;
             flush().await;
@@ -232,8 +243,11 @@ impl ActorHosts {
             future::pending().await
         };
         tokio::select! {
+            // All hosting tasks have ended.
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
+            // The time is up, and the node has left the sets of hosts or has given up on that.
             _ = future::join(tokio::time::sleep(time), leave) => {}
+            // This branch never completes. It only tells the hosting tasks that the quorum is lost.
             () = on_lost_quorum => {}
         }
         self.tasks.shutdown().await;
@@ -313,23 +327,25 @@ impl Hosted {
         // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
         // is dropped immediately.
         let _left = is_durable_kind(&self.kind).then_some(left.clone().drop_guard());
+        // `endings` has the Tokio tasks that close the sessions of this loop once no actor uses them.
         let (mut pause, mut endings) = (BACKOFF.first, JoinSet::new());
         let mut has_hosted = false;
         loop {
             while endings.try_join_next().is_some() {}
             let began = Instant::now();
             let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals, &mut endings)).await {
-                Some(Ok((member, inputs))) => {
+                Some(Ok((host_session, inputs))) => {
                     has_hosted = true;
                     *quota_refusal.lock() = None;
                     joined.cancel();
-                    self.serve(member, inputs).await
+                    self.serve(host_session, inputs).await
                 }
                 Some(Err(why)) => why,
                 None => return,
             };
-            // Only the first join decides about readiness. Otherwise, an outage in a full cluster could take all nodes
-            // out of their load balancer.
+            // A refusal for lack of quota makes the node report that it is not ready (`Joining::obstacle`), but only if
+            // it has never hosted the kind. All nodes must join again after an outage, so a full cluster could
+            // otherwise take all of them out of their load balancer.
             if !has_hosted && !why.is_retryable() {
                 *quota_refusal.lock() =
                     matches!(why, Error::Quota(_)).then(|| format!("this node cannot host {}: {why}", self.kind));
@@ -361,7 +377,7 @@ impl Hosted {
         let (users, in_use) = watch::channel(());
         endings.spawn(end_when_unused(session.clone(), users));
         let (sender, inputs) = mpsc::unbounded_channel();
-        let member = HostSession {
+        let host_session = HostSession {
             client: client.clone(),
             kind: self.kind.clone(),
             version: self.version,
@@ -371,57 +387,59 @@ impl Hosted {
             inputs: sender,
             _in_use: in_use,
         };
-        // The cluster may still accept a session that this node has lost. It would then take shards from healthy hosts,
-        // and give them to a member that cannot run their actors.
+        // Do not join with a session that has expired by this node's clock. The cluster may still accept it, and would
+        // then move shards from healthy hosts to one that cannot run their actors.
         tokio::select! {
             biased;
-            _ = member.session.lost() => return Err(Error::SessionExpired { maybe_applied: false }),
-            joined = member.join_when_ready(self.shards) => joined?,
+            _ = host_session.session.lost() => return Err(Error::SessionExpired { maybe_applied: false }),
+            joined = host_session.join_when_ready(self.shards) => joined?,
         }
-        Ok((member, inputs))
+        Ok((host_session, inputs))
     }
 
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
-    async fn serve(&self, member: HostSession, inputs: HostInputReceiver) -> Error {
-        // Two jobs run beside the host. The first asks the cluster to drain this member when the node shuts down. The
-        // second ends the host when the session is lost.
-        let mut jobs = HostFutures::new();
-        let (draining_member, leaving, session) =
-            (member.clone(), member.signals.leaving.clone(), member.session.clone());
-        jobs.spawn(async move {
+    async fn serve(&self, host_session: HostSession, inputs: HostInputReceiver) -> Error {
+        // When the node shuts down, ask the cluster to move the shards of this session to other hosts.
+        let mut futures = HostFutures::new();
+        let (session_to_drain, leaving, session) =
+            (host_session.clone(), host_session.signals.leaving.clone(), host_session.session.clone());
+        futures.spawn(async move {
             leaving.cancelled().await;
-            draining_member
+            session_to_drain
                 .change(ShardAction::Drain)
                 .await
                 .or_else(ignore_if_left)
-                .map(|()| draining_member.tell(HostInput::Draining))
+                .map(|()| session_to_drain.tell(HostInput::Draining))
         });
-        let no_quorum = member.signals.no_quorum.clone();
-        jobs.spawn(async move {
+
+        // When the session is lost, end the host with an error.
+        let no_quorum = host_session.signals.no_quorum.clone();
+        futures.spawn(async move {
             session.lost().await;
             if no_quorum.is_cancelled() {
                 return Ok(()); // The actors are stopping, and their own guards decide what may still run.
             }
             Err(Error::SessionExpired { maybe_applied: false })
         });
+
         let why = match &self.driver {
             SessionDriver::Log(runner) => {
-                let host = ActorHost::new(self.kind.clone(), member.session.id(), self.version);
-                member.drive(host, runner(member.clone()), jobs, inputs).await
+                let host = ActorHost::new(self.kind.clone(), host_session.session.id(), self.version);
+                host_session.drive(host, runner(host_session.clone()), futures, inputs).await
             }
             SessionDriver::Links(serve) => {
                 drop(inputs);
                 tokio::select! {
-                    Err(why) = join_all(&mut jobs) => why,
-                    why = serve(member.clone()) => why,
+                    Err(why) = join_all(&mut futures) => why,
+                    why = serve(host_session.clone()) => why,
                 }
             }
         };
-        member.signals.running.send_replace(None);
+        host_session.signals.running.send_replace(None);
         if is_durable_kind(&self.kind) {
             // End the session immediately. `end_when_unused` would wait for a turn that blocks its thread, which is
             // unnecessary because the cluster rejects the turns of a former host.
-            member.client.backend().end(member.session.id());
+            host_session.client.backend().end(host_session.session.id());
         }
         why
     }
@@ -466,8 +484,8 @@ impl HostSession {
         self.change(ShardAction::Join { count, value: self.node.clone(), version: self.version }).await
     }
 
-    /// Waits until the state of this node contains the session. A host reads the mailboxes from that state, so its
-    /// actors would stand still while the node receives a snapshot.
+    /// Waits until the state of this node contains the session, whose id is the revision that has opened it. A host
+    /// reads the mailboxes from that state, so its actors would stand still while the node receives a snapshot.
     async fn catch_up(&self) -> Result<(), Error> {
         let (local, began) = (self.client.clone().stale(), Instant::now());
         while local.status().await?.revision.0 < self.session.id().0 {
@@ -481,22 +499,22 @@ impl HostSession {
         let _ = self.inputs.send(input);
     }
 
-    /// Starts a job whose result is an input of the host.
+    /// Spawns a future whose result is an input of the host.
     pub(super) fn spawn(
         &self,
-        jobs: &mut HostFutures,
-        job: impl Future<Output = Result<HostInput, Error>> + Send + 'static,
+        futures: &mut HostFutures,
+        next_input: impl Future<Output = Result<HostInput, Error>> + Send + 'static,
     ) {
-        let member = self.clone();
-        jobs.spawn(async move { job.await.map(|input| member.tell(input)) });
+        let host_session = self.clone();
+        futures.spawn(async move { next_input.await.map(|input| host_session.tell(input)) });
     }
 
-    /// Runs the host until it has ended or a job fails, and returns the reason.
+    /// Runs the host until it has ended or one of its `futures` fails, and returns the reason.
     async fn drive(
         &self,
         mut host: ActorHost,
         mut runner: Box<dyn ActorRunner>,
-        mut jobs: HostFutures,
+        mut futures: HostFutures,
         mut inputs: HostInputReceiver,
     ) -> Error {
         // `arrived` has the inputs that were received in the previous iteration. `Left` means that the session is not
@@ -506,19 +524,20 @@ impl HostSession {
             if arrived.contains(&HostInput::Left) && signals.leaving.is_cancelled() {
                 signals.left.cancel();
             }
+            // Tell the state machine the cluster version first, and then pass it the new inputs.
             host.step(HostInput::Version(self.client.seen_version().unwrap_or_default()));
             arrived.drain(..).for_each(|input| host.step(input));
             if host.has_ended() {
                 return Error::NotFound;
             }
-            host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut jobs));
+            host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut futures));
             tokio::select! {
                 biased;
                 () = signals.no_quorum.cancelled() => {
                     runner.close().await;
                     return Error::NotFound;
                 }
-                Err(why) = join_all(&mut jobs) => return why,
+                Err(why) = join_all(&mut futures) => return why,
                 _ = inputs.recv_many(&mut arrived, usize::MAX) => {}
             }
             // A batch has just finished (`Ran`), and others are still in progress. Yield once, so that those that are
@@ -530,31 +549,31 @@ impl HostSession {
         }
     }
 
-    fn carry_out(&self, order: HostOrder, runner: &mut dyn ActorRunner, jobs: &mut HostFutures) {
+    fn carry_out(&self, order: HostOrder, runner: &mut dyn ActorRunner, futures: &mut HostFutures) {
         match order {
             HostOrder::Start(fence) => {
                 self.signals.running.send_replace(Some(self.session.id()));
-                runner.start(fence, jobs);
+                runner.start(fence, futures);
             }
-            HostOrder::Run(batch) => runner.run(batch, jobs),
+            HostOrder::Run(batch) => runner.run(batch, futures),
             HostOrder::Stop(fence) => runner.stop(fence),
             HostOrder::Fetch(fetch) => {
                 let query = Query::Actors(ActorQuery::Mail(fetch));
                 let mail = self.request::<Option<Mail>>(CallWork::Read(query, Consistency::Linearizable));
                 let client = self.client.clone();
-                self.spawn(jobs, async move {
+                self.spawn(futures, async move {
                     let mail = mail.await?;
-                    // The version may have risen during the wait. After an error, the host uses the old version.
+                    // Refresh the cluster version, which may have risen during the wait. An error keeps the old one.
                     let _ = client.version().await;
                     Ok(mail.map_or(HostInput::Left, HostInput::Mail))
                 });
             }
             HostOrder::Report(number, operation) => {
                 let verdicts = self.request(CallWork::Write(Operation::Actors(operation)));
-                self.spawn(jobs, async move { Ok(HostInput::ReportVerdicts(number, verdicts.await?)) });
+                self.spawn(futures, async move { Ok(HostInput::ReportVerdicts(number, verdicts.await?)) });
             }
             HostOrder::Release(operation) => {
-                jobs.spawn(
+                futures.spawn(
                     self.request(CallWork::Write(Operation::Shards(operation)))
                         .or_else(async |why| ignore_if_left(why)),
                 );
@@ -588,9 +607,9 @@ pub(super) fn ignore_if_left(why: Error) -> Result<(), Error> {
     if why == Error::NotFound { Ok(()) } else { Err(why) }
 }
 
-/// Waits until all jobs have ended, or one has failed. Cancellation safe.
-pub(super) async fn join_all(jobs: &mut HostFutures) -> Result<(), Error> {
-    while let Some(ended) = jobs.join_next().await {
+/// Waits until all futures have ended, or one has failed. Cancellation safe.
+pub(super) async fn join_all(futures: &mut HostFutures) -> Result<(), Error> {
+    while let Some(ended) = futures.join_next().await {
         ended.map_err(|panic| Error::Invalid(panic.to_string()))??;
     }
     Ok(())

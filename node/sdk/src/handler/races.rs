@@ -1,24 +1,25 @@
-//! The races that a handler has decided. They keep their winners (W28 in `docs/internals/rules.md`).
+//! Makes a race between steps, such as a `select!`, have the same winner in every attempt of a workflow (W28 in
+//! `docs/internals/rules.md`).
 //!
-//! Suppose that the step `quote` beats the sleep `limit` in a `select!`. The sleep elapses in the cluster all the same.
-//! If a deployment then adds a step in front of `quote`, the stored outcome of `limit` is available first, and the race
-//! would get another winner. So the attempt stores the names of the **losers**, the steps that the handler drops in
-//! reaction to an outcome, in the step of the winner (see `steps::wins`).
+//! Suppose that the step `quote` beats the sleep `limit` in a `select!`. The sleep still elapses in the cluster. A
+//! deployment then adds a step in front of `quote`. The next attempt runs the handler from its beginning, and finds the
+//! stored outcome of `limit` ready while the new step is still running. So `limit` would win this time.
 //!
-//! A later attempt **repeats** a stored race when the same step wins again, or when all its losers lose again. Until
-//! then, the race is **pending**:
+//! To prevent this, the first attempt stores the names of the *losers* in the step of the winner. A step has lost if
+//! the handler drops its future in reaction to the outcome of another step. In a later attempt, this stored race is
+//! *pending* until the attempt *repeats* it: the same step wins again, or all its losers lose again. While a race is
+//! pending:
 //!
-//! * Its losers are **held**: they neither return nor begin. If only waits are left beside them, the task pauses.
-//!   But if the handler stays busy outside of steps, it may still reach the winner, so the losers without an outcome
-//!   begin after a delay.
-//! * No other race may be decided in its place. If one is, the task pauses.
+//! * Its losers must neither return nor begin. The caller, which decides the order of an attempt's steps, asks
+//!   `winner_over` if it must hold a step back.
+//! * No other race may be decided in its place. That would be a `Contradiction`, which pauses the task.
 //!
-//! The **end number** of a step is its position in the order in which the steps ended. A step is **open** while the
-//! handler awaits it. For a race, `is_open` has another meaning: the handler has a handle with which it can await a
-//! loser again.
+//! An attempt begins with `note_stored`. For each outcome that returns to the handler, the caller then calls
+//! `note_return`, `note_loser` for each step that the handler drops, and `decide`. It collects the new races with
+//! `take_unstored`, and sends them to the cluster.
 //!
-//! For each outcome, the caller first calls `note_return`, then `note_loser` for each step that the handler drops, and
-//! then `decide`. It collects the wins that must be stored with `take_unstored`.
+//! A step's `end_order` is its position in the order in which the steps ended, counted from 1. A race is *open* if the
+//! handler has a handle with which it can await a loser again.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -38,7 +39,7 @@ pub(crate) struct Races {
     /// The steps whose outcomes the handler has received.
     received: HashSet<String>,
     /// The steps that have handles, through which the handler can await them again.
-    started: HashSet<String>,
+    with_handles: HashSet<String>,
     /// The handler's reaction to the latest outcome.
     reaction: Option<Reaction>,
     /// The decisions of this attempt that have not been sent to the cluster.
@@ -57,7 +58,7 @@ pub(crate) struct Win {
 
 /// A decision of this attempt that differs from an earlier one.
 pub(crate) enum Contradiction {
-    /// The handler awaits a loser, and only waits can come before it.
+    /// The handler awaits a loser, and all its other steps are waits, so it is not on its way to the winner.
     Awaited { loser: String, winner: String },
     /// A step has lost although an earlier attempt has received its outcome.
     Received { loser: String, winner: String },
@@ -68,14 +69,15 @@ pub(crate) enum Contradiction {
 /// A race that an earlier attempt has decided.
 struct StoredRace {
     win: Win,
-    /// The end number of the winner.
+    /// The position of the winner in the order in which the steps ended.
     end_order: u32,
     /// The time at which the winner began.
     began: Option<ClusterTime>,
     /// The step that began next after the end of the winner. If the handler has received its outcome, the handler is
     /// past this race.
     next_step: Option<String>,
-    /// True if a replay has inherited it. The replay may run any race in front of it again.
+    /// True if this task is a replay, and the race comes from the replayed task. A replay may run earlier steps again,
+    /// so it may decide new races before it reaches this one.
     is_inherited: bool,
     /// True if this attempt has repeated the race, or need not repeat it.
     is_repeated: bool,
@@ -85,7 +87,7 @@ struct StoredRace {
 struct Reaction {
     winner: String,
     ended: Option<ClusterTime>,
-    /// The steps that have lost, with their end numbers. The number is zero if a step has not ended.
+    /// The steps that have lost, each with its `end_order`, or with zero if it has not ended.
     losers: BTreeMap<String, u32>,
     /// False while `losers` has entries that `Races::decide` has not seen.
     is_decided: bool,
@@ -115,6 +117,7 @@ impl Races {
                 end_order: step.end_order,
                 began: step.began,
                 next_step: later.iter().find(|other| other.name != step.name).map(|other| other.name.clone()),
+                // The attempt number is zero if no attempt of this task has changed the step.
                 is_inherited: step.attempt == 0,
                 is_repeated: false,
             });
@@ -127,22 +130,24 @@ impl Races {
 
     /// Notes that the handler gets a handle for this step.
     pub(crate) fn note_start(&mut self, name: String) {
-        self.started.insert(name);
+        self.with_handles.insert(name);
     }
 
     /// Notes that the outcome of a step returns to the handler.
     pub(crate) fn note_return(&mut self, winner: String, ended: Option<ClusterTime>) {
         let reaction = Reaction { winner, ended, losers: BTreeMap::new(), is_decided: true, race: None };
+        // The reaction to the previous outcome ends here, and that outcome counts as received.
         self.received.extend(self.reaction.replace(reaction).map(|last| last.winner));
     }
 
-    /// Notes that the handler has dropped a step with this end number, in reaction to the last outcome.
-    pub(crate) fn note_loser(&mut self, name: &str, order: u32) {
+    /// Notes that the handler has dropped a step in reaction to the last outcome. `end_order` is zero if the step has
+    /// not ended.
+    pub(crate) fn note_loser(&mut self, name: &str, end_order: u32) {
         if let Some(reaction) = &mut self.reaction
             && reaction.winner != name
             && !self.received.contains(name)
         {
-            reaction.losers.insert(name.to_owned(), order);
+            reaction.losers.insert(name.to_owned(), end_order);
             reaction.is_decided = false;
         }
     }
@@ -153,13 +158,15 @@ impl Races {
         races.find(|race| self.is_pending(race)).map(|race| race.win.winner.as_str())
     }
 
-    /// Stops expecting the handler to repeat the race that this step has won, unless all its losers are open. It is
-    /// called when work outside of steps may still delay a loser, because the duration of such work differs in each
-    /// attempt.
-    pub(crate) fn waive_unless_open(&mut self, winner: &str, is_open: impl Fn(&str) -> bool) {
+    /// Stops expecting the handler to repeat the race that this step has won, unless the handler awaits all its losers.
+    ///
+    /// The caller uses this when the winner returns to a handler that may be busy outside of steps. Such work takes a
+    /// different time in each attempt. So the branch of a loser may not have reached its step yet, and then the
+    /// handler cannot drop that step again.
+    pub(crate) fn waive_unless_open(&mut self, winner: &str, is_awaited: impl Fn(&str) -> bool) {
         if let Some(index) = self.by_winner.get(winner) {
             let race = &mut self.stored[*index];
-            race.is_repeated |= !race.win.losers.iter().all(|loser| is_open(loser));
+            race.is_repeated |= !race.win.losers.iter().all(|loser| is_awaited(loser));
         }
     }
 
@@ -184,7 +191,7 @@ impl Races {
         let new_losers: Vec<String> = reaction.losers.keys().filter(is_new).take(capacity).cloned().collect();
         // A race stays in the step of its first winner, even if a deployment has renamed that step.
         let winner = stored_win.map_or(&reaction.winner, |win| &win.winner).clone();
-        let is_open = new_losers.iter().any(|loser| self.started.contains(loser));
+        let is_open = new_losers.iter().any(|loser| self.with_handles.contains(loser));
         if !new_losers.is_empty() {
             self.unstored.push(Win { winner, losers: new_losers, is_open });
         }
@@ -204,19 +211,27 @@ impl Races {
         std::mem::take(&mut self.unstored)
     }
 
-    /// Checks the decision of a step that has won no stored race. It may repeat the `known` race of another step.
-    fn check_against_stored(&self, reaction: &Reaction, known: Option<&Win>) -> Result<(), Contradiction> {
+    /// Returns an error if a new winner contradicts the earlier attempts. `repeated_win` is the stored race of another
+    /// winner that this reaction repeats, if there is one, for example because a deployment has renamed the step.
+    fn check_against_stored(&self, reaction: &Reaction, repeated_win: Option<&Win>) -> Result<(), Contradiction> {
         let (winner, last_race_end) = (reaction.winner.clone(), self.stored.last().map_or(0, |race| race.end_order));
-        for (loser, order) in &reaction.losers {
-            // A race that a checkpoint may skip counts, too, because its loser may then lose to an earlier step.
+
+        // First check: no loser may be a step whose outcome an earlier attempt has received.
+        for (loser, end_order) in &reaction.losers {
+            // A step that has lost a stored race may lose here. This includes races that are not pending because a
+            // checkpoint may skip them, since the loser may then lose to an earlier step.
             let has_race_ahead = self.by_loser.get(loser).into_iter().flatten().any(|it| !self.stored[*it].is_repeated);
-            let is_known = has_race_ahead || known.is_some_and(|win| win.losers.contains(loser));
-            // An earlier attempt has passed this outcome on its way to the last stored race.
-            if !is_known && (1..=last_race_end).contains(order) {
+            let has_lost_before = has_race_ahead || repeated_win.is_some_and(|win| win.losers.contains(loser));
+            // Outcomes return in their end order. So if any other step has ended no later than the last stored winner,
+            // an earlier attempt has received its outcome.
+            if !has_lost_before && (1..=last_race_end).contains(end_order) {
                 return Err(Contradiction::Received { loser: loser.clone(), winner });
             }
         }
-        if known.is_some() || self.has_checkpoint {
+
+        // Second check: the new race must not replace a pending one. This does not apply if the reaction repeats a
+        // stored race, or if a checkpoint may have skipped some.
+        if repeated_win.is_some() || self.has_checkpoint {
             return Ok(());
         }
         // A pending race is replaced if the handler has neither passed it, nor can still be on its way there. The
@@ -233,6 +248,7 @@ impl Races {
         }
     }
 
+    /// Returns true if this attempt must still repeat a stored race.
     fn is_pending(&self, race: &StoredRace) -> bool {
         // A checkpoint may skip the winner of an open race, and resume where the handler awaits a loser.
         let may_be_skipped = self.has_checkpoint && race.win.is_open;

@@ -41,12 +41,15 @@ async fn create(
             .hint("use the role `worker`"));
     }
     let ttl = Duration::from_millis(ttl_ms);
-    // Only the permission is checked here, so the hash is a placeholder. A client that may not have a token must not
-    // make this node issue one.
+
+    // Check the permission of the current request first, so that a client that may not have a token cannot make this
+    // node issue one. The operation is not executed here, so its hash is a placeholder.
     admission::allow_write(&Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([0; 32]), ttl }))?;
+    // Refuse if other machines could read the response.
     state.may_answer_with_a("join token")?;
+
     // The token lists the addresses of the live members that store the log, so that the worker can join at one of them.
-    // A *foreigner* belongs to another cluster of the same name.
+    // `Part::Outside` is a member without the log, and a *foreigner* belongs to another cluster of the same name.
     let foreigners = state.node.foreigners();
     let members = state.node.members().into_iter().filter(|member| {
         member.part != Part::Outside && member.presence == Presence::Alive && !foreigners.contains_key(&member.node)
@@ -56,6 +59,8 @@ async fn create(
         Diagnostic::new(Code::Conflict, "this node cannot issue certificates for workers")
             .hint("use a node that has the secret and no certificate from `tenure node --tls-cert`")
     })?;
+
+    // The cluster stores only the hash of the token's secret. The response to this write is empty.
     let client = state.client(&headers);
     let hash = TokenHash(security::token_hash(&token.secret()));
     let wanted = NewJoinToken { hash, ttl };

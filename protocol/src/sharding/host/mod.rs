@@ -1,22 +1,26 @@
 //! The host of the sharded actors of one kind, for the life of one session.
 //!
-//! This file tracks the grants of shards, and accepts or rejects batches. `actor` decides what happens to each key, and
-//! the module `sharding` describes the path of a message.
+//! The host receives messages, and tells its driver, through *orders*, which actors to start, feed and stop. This file
+//! handles the shards and the admission of messages. `actor` decides what happens to each key. Suppose that the key
+//! `cart-7` belongs to shard 3:
 //!
-//! A *grant* gives this host one shard, and its *fence* identifies it. The session's *holding* is the list of all its
-//! grants. An *instance* is one run of a key's actor. A batch is *settled* when its sender has been told what became of
-//! its messages. The *depth* of a call counts the handlers that wait for it.
+//! 1. The cluster grants shard 3 to this session. `on_holding` finds the grant in the session's *holding*, the list of
+//!    all its grants. A grant is identified by its `Fence`.
+//! 2. A batch of messages for `cart-7` arrives. `on_batch` checks it with `admit`, and queues it at the key's actor.
+//!    The batch is *unsettled* until its sender has been told what became of its messages.
+//! 3. Every such change of an actor goes through `update`. It lets the actor take its next step, for example to start
+//!    an *instance*, which is one run of the actor.
+//! 4. The cluster wants to move the shard, and `revoke` stops its actors. The shard is released when its last key has
+//!    gone. Until then, it accepts only calls that running handlers may be waiting for. It recognises them by their
+//!    *depth*, the number of handlers that wait for a call.
 //!
 //! Each instance gets a fencing token from its shard. The token is *spent* when an instance that had it has failed,
 //! because the successor needs a greater one. The host then asks the cluster for the next token of the shard's grant,
 //! and starts no instance in that shard until the token arrives. The running instances keep their tokens, which stay
 //! valid as long as the grant.
 //!
-//! `on_batch` checks a batch with `admit`, and queues it at the key's actor. Actors are changed through `update`, which
-//! also releases a revoked shard once its last key has gone.
-//!
-//! An *order* is an instruction to the driver, which runs the actors. The host *quiesces* before its node shuts down:
-//! it refuses new work from other nodes, so that the running handlers can finish.
+//! The host *quiesces* before its node shuts down: it refuses new work from other nodes, so that the running handlers
+//! can finish.
 //!
 //! # Invariants
 //!
@@ -169,8 +173,8 @@ impl ShardHost {
         self.responses.any_is_open()
     }
 
-    /// Returns true if the host has finished all queued batches that count as new work during a
-    /// shutdown, which begins with `ShardHostInput::Quiesce`.
+    /// Returns true if the host has no batch left of the sort that it refuses after `ShardHostInput::Quiesce`: a batch
+    /// from another node for which no handler waits.
     #[must_use]
     pub fn has_quiesced(&self) -> bool {
         let mut batches = self.actors.values().flat_map(HostedActor::batches);
@@ -233,6 +237,7 @@ impl ShardHost {
         }
     }
 
+    /// Queues a batch, or refuses it. `callers` has the depth and the timeouts of the calls that wait for it.
     fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) {
         // A batch must not run if a later request has overtaken it, because its sender may have given it up and sent
         // later messages. If the sender still wants the batch, the refusal makes it send the batch again.
@@ -253,8 +258,8 @@ impl ShardHost {
         let number = shard_of(batch.key.as_bytes(), shards);
         let is_refused = self.is_new_work(from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
         let may_accept = self.has_room_for(batch) && !is_refused;
-        // The sender must have named a grant of this host for the key's shard, and the shard must still accept calls of
-        // this depth. Otherwise the sender tries again.
+        // The sender must have named a grant of this host for the key's shard. If that shard is revoked, the batch must
+        // also be deeper than one of its running handlers (`takes`). Otherwise the sender tries again.
         let shard =
             self.shards.get_mut(&batch.fence).filter(|shard| shard.number == number && shard.takes(depth, None));
         let shard = shard.filter(|_| may_accept).ok_or(Response::Retry(batch.id))?;
@@ -322,6 +327,8 @@ impl ShardHost {
             cx.orders.push(ShardHostOrder::NextToken(grant));
         }
         actor.advance(cx);
+
+        // Update the buffer size. Then forget a key that has nothing left to do, or note if it waits for an instance.
         self.bytes = self.bytes - bytes_before + actor.bytes;
         if actor.is_finished(cx) {
             cx.shard.keys -= 1;

@@ -1,8 +1,12 @@
 //! A *lane*: the buffer in which a process keeps its messages for one sharded actor, which is identified by its key.
 //!
 //! Messages wait in the lane while the key's previous batch is in flight, and then leave together as the next batch.
-//! A *call* is a message whose sender waits for a reply. The *depth* of a call counts the handlers that wait for it;
-//! `host::shard` explains why a moving shard needs it.
+//! A *call* is a message whose sender waits for a reply.
+//!
+//! Each call has a *depth*: zero if it comes from outside of an actor, and otherwise one more than the message whose
+//! handler makes it. The depth matters while a shard moves to another node. Such a shard must become empty, but the
+//! handlers that still run may need their own calls to be served. So it accepts a batch only if the batch is deeper
+//! than one of its running handlers. `KeyLane::depth` returns the depth that the sender states for a batch.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -54,6 +58,7 @@ impl KeyLane {
         Self { key, waiting, is_in_flight: false, bytes: 0, nested_calls, nested_since: Nanos(0), progressed: None }
     }
 
+    /// Takes the next batch: at most `len` waiting messages, and fewer if they are large.
     pub(super) fn take_batch(&mut self, len: usize) -> Vec<Buffered> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while batch.len() < len
@@ -69,8 +74,9 @@ impl KeyLane {
 
     /// Returns the greatest depth of its calls. The messages in front of a call hold it up, so they share its depth.
     ///
-    /// The depth grows while the lane is stalled. That breaks a deadlock: a moving shard refuses this call because its
-    /// own handlers are deeper, while one of these handlers waits for the busy actor that has made the call.
+    /// The depth grows while the lane is stalled, which breaks a deadlock. Suppose that actor A calls into a moving
+    /// shard, which refuses the call because its own handlers are deeper. One of these handlers is calling A, which is
+    /// busy until its own call returns. After a while, A's call is deep enough to be accepted.
     pub(super) fn depth(&self, now: Nanos) -> u8 {
         let Some((depth, _)) = self.nested_calls.last_key_value() else { return 0 };
         let stalled = now.since(self.nested_since);
@@ -78,7 +84,7 @@ impl KeyLane {
     }
 
     /// Returns true if a message must fail. A call fails at its deadline. A message without a caller waits beyond its
-    /// deadline while the lane makes progress.
+    /// deadline while the lane makes progress: a batch is in flight, or there was progress within `CAST_TIMEOUT`.
     pub(super) fn has_expired(&self, buffered: &Buffered, now: Nanos) -> bool {
         let is_progressing = self.is_in_flight || self.progressed.is_some_and(|at| now.since(at) < CAST_TIMEOUT);
         buffered.deadline <= now && (buffered.message.is_call || !is_progressing)

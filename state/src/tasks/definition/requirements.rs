@@ -1,15 +1,17 @@
 //! The requirements of a task: the properties that a worker must have to run it.
 //!
-//! Waiting tasks with equal requirements share a queue. The queues are sorted by their requirements, so the master can
-//! find the queues that a worker could serve without visiting all of them.
+//! Waiting tasks with equal requirements share a queue. The first part of this file builds and compares requirements,
+//! and `check` decides whether a worker fits. The second part, from `offered_labels` on, lets the master find
+//! candidates when there are too many queues or workers to try every pair.
 //!
-//! A worker's *offer* lists its task kinds, its labels and its resources. With few queues, the master simply visits all
-//! of them. With many, it derives *prefixes* from the offers, each of which is a kind and a first label, and visits
-//! only the queues whose requirements begin with one of them. Some functions call a prefix a *beginning*.
+//! The queues are sorted by their requirements, so all queues with the same *prefix*, a kind and a first label, are
+//! adjacent. The master can search in two directions:
 //!
-//! Suppose that a worker offers the kind `resize` and the label `zone=a`. Its prefixes include (`resize`, no label) and
-//! (`resize`, `zone=a`), so the queues for `zone=b` are never visited. `beginnings` computes the prefixes, and `visit`
-//! returns the queues of one prefix. These functions only find candidates; `check` decides whether a worker fits.
+//! * From workers to queues. Suppose that a worker offers the kind `resize` and the label `zone=a`. `beginnings`
+//!   returns its prefixes, which include (`resize`, no label) and (`resize`, `zone=a`). `visit` returns the queues of
+//!   one prefix, so the queues for `zone=b` are never visited.
+//! * From queues to workers. `searched` returns one queue's requirements for each prefix. The master indexes the
+//!   workers by their `offered_labels`, and looks up the `searched_labels` of the requirements in that index.
 //!
 //! Thousands of queues may be *alike*, which means that they differ only in their tenant or job. Such queues are
 //! adjacent, and form a *run*. `visit` returns only a part of a long run.
@@ -73,6 +75,7 @@ impl Requirements {
     /// Returns the requirements of a task with this kind and these [needs](TaskSpec::needs).
     #[must_use]
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
+        // `needs` has the labels that a worker must have. It can also carry a tenant and a trace, which are split off.
         let (labels, tenant) = split_labels(needs);
         Self { kind, labels, is_last_try, tenant, ..Self::default() }
     }
@@ -124,8 +127,8 @@ impl Requirements {
         (self.has_share() || other.has_share()) && (&self.submitter, &self.tenant) != (&other.submitter, &other.tenant)
     }
 
-    /// Returns the time limit of a task with these requirements, if it has resources. Only then does it affect the
-    /// placement.
+    /// Returns the time limit of a task with these requirements, if it requests resources. The time limit of any
+    /// other task does not affect where it runs. A `timeout` of zero means no limit.
     pub fn time_limit(&self, spec: &TaskSpec) -> Option<Duration> {
         Some(spec.timeout).filter(|limit| !limit.is_zero() && !self.resources.is_empty())
     }
@@ -154,19 +157,21 @@ impl Requirements {
 
     /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
     pub fn offered_labels(offer: &WorkerOffer) -> impl Iterator<Item = (&str, &str)> {
-        // `label_group` maps all labels that begin with `tenure.` to the single key `OWN_LABELS`, under which every
-        // worker is found. A worker's name counts as the label `name`.
+        // `label_group` returns a label unchanged, unless its name begins with `tenure.`. An offer has such labels as
+        // fields, so one placeholder, `OWN_LABELS`, stands for all of them, and every worker is listed under it. A
+        // worker's name (`offer.label`) counts as the label `name`.
         offer.labels.iter().map(label_group).chain([("name", offer.label.as_str()), OWN_LABELS])
     }
 
-    /// Returns labels that are among the [`Self::offered_labels`] of every worker that meets these requirements.
+    /// Returns the labels under which the master looks up workers for these requirements. Every worker that meets the
+    /// requirements has all of them among its [`Self::offered_labels`].
     pub fn searched_labels(&self) -> impl Iterator<Item = (&str, &str)> {
         self.labels.iter().map(label_group)
     }
 
-    /// Returns one entry for each kind and first label in a sorted list of `len` entries. Returns none if the list is
-    /// so short that all entries are visited anyway. `seek` returns the first entry of the list that is not less than
-    /// its argument.
+    /// Returns the requirements of the first queue for each kind and first label, from a sorted list of `len` queues.
+    /// `seek` returns the first requirements in the list that are not less than its argument. The result is empty if
+    /// the list is so short that all queues are visited anyway.
     pub fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
         let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
         std::iter::successors(first, move |requirements| {
@@ -186,9 +191,9 @@ impl Requirements {
     pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<RequirementsPrefix<'a>> {
         let mut beginnings = BTreeSet::new();
         for offer in offers {
-            let firsts: Vec<_> = Self::offered_labels(offer).map(Some).chain([None]).collect();
+            let first_labels: Vec<_> = Self::offered_labels(offer).map(Some).chain([None]).collect();
             for kind in &offer.kinds {
-                beginnings.extend(firsts.iter().map(|&first| (kind.as_str(), first)));
+                beginnings.extend(first_labels.iter().map(|&first| (kind.as_str(), first)));
             }
         }
         beginnings
@@ -208,30 +213,31 @@ impl Requirements {
         self.kind == kind && first == label
     }
 
-    /// Returns the entries of a sorted list whose requirements have this prefix. `list` returns the entries from the
-    /// given requirements on.
+    /// Returns the entries, usually queues, whose requirements have this prefix. `list` iterates over all entries in
+    /// sorted order, starting at the given requirements. Several entries can have equal requirements.
     ///
-    /// Among requirements that are [alike](Self::is_like), it returns the entries of at most [`Self::TENANTS_VISITED`]
-    /// tenants. It starts at the given tenant, and wraps around after the last one. Several entries can have equal
-    /// requirements.
+    /// From a long run of entries that are [alike](Self::is_like), it returns the entries of at most
+    /// [`Self::TENANTS_VISITED`] tenants. It starts at `tenant`, and wraps around after the last one, so the caller
+    /// can let the tenants take turns.
     pub fn visit<'a, T, I: Iterator<Item = (&'a Self, T)>>(
-        beginning: RequirementsPrefix<'_>,
+        prefix: RequirementsPrefix<'_>,
         tenant: &str,
         list: impl Fn(Self) -> I,
     ) -> Vec<T> {
-        let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
-        while let Some(requirements) = Self::take_short_runs(list(first), beginning, &mut visited) {
+        let (mut visited, mut first) = (Vec::new(), Self::first_with(prefix));
+        // Each iteration takes all entries up to the next long run, and then a part of that run.
+        while let Some(requirements) = Self::take_short_runs(list(first), prefix, &mut visited) {
             // `requirements` is part of a long run of entries that are alike. Visit that run from `tenant` to its end,
             // and then from its start up to `tenant`.
             let run_start = Self { tenant: String::new(), job: None, ..requirements.clone() };
             let from_tenant = Self { tenant: tenant.to_owned(), ..run_start.clone() };
             let later = list(from_tenant.clone()).take_while(|(requirements, _)| requirements.is_like(&run_start));
             let earlier = list(run_start.clone()).take_while(|(requirements, _)| **requirements < from_tenant);
-            let (mut tenants, mut previous_tenant) = (0, None);
+            let (mut tenant_count, mut previous_tenant) = (0, None);
             let is_within_limit = |&(requirements, _): &(&'a Self, T)| {
                 let is_new_tenant = previous_tenant.replace(&requirements.tenant) != Some(&requirements.tenant);
-                tenants += usize::from(is_new_tenant);
-                tenants <= Self::TENANTS_VISITED
+                tenant_count += usize::from(is_new_tenant);
+                tenant_count <= Self::TENANTS_VISITED
             };
             visited.extend(later.chain(earlier).take_while(is_within_limit).map(|(_, entry)| entry));
             // This name sorts after the name of every real tenant, so the search continues after the whole run.
@@ -244,11 +250,11 @@ impl Requirements {
     /// alike, it leaves that run out of `taken`, stops, and returns the requirements of one entry in the run.
     fn take_short_runs<'a, T>(
         list: impl Iterator<Item = (&'a Self, T)>,
-        beginning: RequirementsPrefix<'_>,
+        prefix: RequirementsPrefix<'_>,
         taken: &mut Vec<T>,
     ) -> Option<&'a Self> {
         let (mut last, mut run_start) = (None, 0);
-        for (requirements, entry) in list.take_while(|(requirements, _)| requirements.begins_with(beginning)) {
+        for (requirements, entry) in list.take_while(|(requirements, _)| requirements.begins_with(prefix)) {
             let continues_run = last.replace(requirements).is_some_and(|last| last.is_like(requirements));
             if !continues_run {
                 run_start = taken.len();

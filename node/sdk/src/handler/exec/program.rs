@@ -2,6 +2,9 @@
 //!
 //! The worker starts the program once for each attempt, in the same way as the command of an `exec` task. But the
 //! program gets the task's input on stdin, and what it writes to stdout is the task's result.
+//!
+//! For each attempt, the worker calls `Program::reports` and then `Program::run`. While the program runs, the worker
+//! reads its progress and its output from the `ProgramReports`, and forwards them to its node.
 
 use std::ffi::OsString;
 use std::io;
@@ -39,6 +42,7 @@ pub struct Program {
 /// The reports of one attempt while its program runs: its progress, the tasks that it waits for, and what it prints.
 #[doc(hidden)]
 pub struct ProgramReports {
+    /// The files through which the program reports to its worker, for example its progress and its effects.
     files: ReportFiles,
     logs: TaskLogs,
     log: AttemptLog,
@@ -85,6 +89,8 @@ impl Program {
     /// If the system cannot start a thread.
     #[doc(hidden)]
     pub fn new(command: Vec<OsString>) -> io::Result<Self> {
+        // An external worker has no data directory and no HTTP server, which is what the `None` arguments stand for.
+        // `true` tells the handler that this process is the `tenure` binary.
         let logs = TaskLogs::start(None, LogLimits::default(), actors::Fatal::default())?;
         Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None, nodes: String::new() })
     }
@@ -151,6 +157,7 @@ impl Program {
         ProgramReports { files, log, .. }: &ProgramReports,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<CompleteAttempt, TaskError> {
+        // Describe the program as the command of an `exec` task.
         let env: [(&str, OsString); 3] = [
             ("TENURE_NODES", node.into()),
             (WORKER_NODES, self.nodes.as_str().into()),
@@ -163,18 +170,23 @@ impl Program {
             ..ExecPayload::default()
         };
         let command = self.handler.command(&exec, Variables::at_external_worker(task), files)?;
+
+        // Run it with the task's input on stdin.
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let meter = PeakUsage::new(&task.resources.iter().map(|(name, amount)| (name, *amount)).collect());
         let io = Io {
             input,
+            // The buffers that capture stdout and stderr.
             written: Written::default(),
             log: log.clone(),
             meter,
             has_resources: !task.resources.is_empty(),
+            // The attempt is never declined, and no guard has to keep its resources reserved.
             may_pass_on: false,
             hold: None,
         };
         let end = self.handler.runner.execute(exec, command, io, stop).await?;
+
         // `cut` says what the captured output lacks: the beginning of a long stdout, or whatever a killed filter, such
         // as `tee`, had yet to write.
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
@@ -185,6 +197,8 @@ impl Program {
         // A background process has kept stdout open. Many scripts leave such a process behind, and it prints nothing,
         // so this is only a warning.
         let warning = end.cut.stdout_open.then(|| format!("the output is cut: {}", end.cut));
+
+        // Report the program's stdout, and the effects that it has written to its file, one JSON value per line.
         let invalid_effects = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
         let effects = files.effects().map_err(|error| invalid_effects(error.to_string()))?;
         let lines = effects.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str);

@@ -6,6 +6,10 @@
 //! A priority, however, is stored in each member and determines the member's position in many queues. Changing
 //! all members of a large job in one step would block the replica for too long. So a new priority reaches a limited
 //! number of members immediately, and further members with each `Expire` command that the master proposes (J16).
+//! The job's `priority_cursor` records how far the change has come.
+//!
+//! An `Allowance` has the quotas and tokens against which a change is checked. A `Step` collects the changes of the
+//! current command for the master, and is unrelated to the steps of a workflow.
 
 use super::records::{Job, MemberPhase};
 use super::upload::Allowance;
@@ -27,6 +31,7 @@ impl Tasks {
     ) -> Result<(), Refused> {
         self.jobs.configure(id, changes, allowance)?;
         if changes.iter().any(|change| matches!(change, JobSetting::Priority(_))) {
+            // Begin at member 1, and change the first `PORTION` members in this command.
             self.jobs.set_priority_cursor(id, Some((1, self.records.last_id())));
             self.prioritize(id, PORTION, step);
         }
@@ -39,6 +44,7 @@ impl Tasks {
         let Some((priority, (next_member, last_old_task))) = job.settings.priority.zip(job.priority_cursor) else {
             return;
         };
+        // Fetch one more member number than needed. It shows where the next command must continue.
         let numbers =
             self.jobs.numbers_in_phases((id, next_member), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
         let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
@@ -58,6 +64,7 @@ impl Tasks {
         if self.records[&id].record().spec().priority == priority {
             return;
         }
+        // Move the task in the queues for permits and in its own queue, and tell the master.
         self.permits.set_priority(id, priority);
         self.requeue(id, |record| record.set_priority(priority));
         let task = self.records[&id].record().for_master(&self.runners);
@@ -74,9 +81,11 @@ impl Jobs {
 
     fn configure(&mut self, id: JobId, changes: &[JobSetting], allowance: Allowance<'_>) -> Result<(), Refused> {
         let old = &self.records[&id];
+        // A hook may read only the tasks under `hook_prefix`. The prefix changes only when a hook is set.
         let hook_prefix = allowance.hook_prefix(&old.name, changes).or_else(|| old.hook_prefix.clone());
         let mut job = Job { settings: old.settings.clone().with(changes)?, hook_prefix, ..Job::clone(old) };
         if changes.contains(&JobSetting::NoDependencies) {
+            // The job stops waiting for other jobs.
             job.awaited.clear();
         }
         // Only a new hook is checked against the quota, because a full cluster must still let a user slow a job down.
