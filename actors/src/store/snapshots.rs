@@ -1,17 +1,19 @@
-//! The snapshots in the redb file. The table `chunks` has one row per chunk, with the generation of its snapshot and
-//! its index as the key. A *generation* is a number that identifies one snapshot in this file.
+//! The snapshots in the redb file.
 //!
-//! A snapshot is written by many commits, and becomes valid only when it is complete. The row `snapshot` in the table
-//! `meta` names the generation of the current snapshot. Three other generations may be in use: a snapshot that this
-//! node is writing of its own state, a snapshot that it is receiving, and the previous snapshot, which other nodes may
-//! still read. All others are garbage, which later commits remove (*sweep*) in portions. After a restart, everything
-//! but the current snapshot is garbage.
+//! A snapshot is too large for one commit, so it is written chunk by chunk, and a crash in between must leave the
+//! previous snapshot intact. Each snapshot therefore gets a new number, its *generation*. The table `chunks` has one
+//! row per chunk, whose key is the generation and the chunk's index (`place` in the code). The row `snapshot` in the
+//! table `meta` names the current generation, and changes only when a new snapshot is complete.
 //!
-//! The store passes its changes to `change_snapshots`. `Save` adds a chunk to this node's own snapshot (the *draft*),
-//! and its last chunk makes the draft current. `Stage` adds a chunk to the snapshot that is being received (the
-//! *staged* one), which becomes current only when a batch installs it. `Forget` says that no node reads the previous
-//! snapshot (the *former* one) any more. A `place` is the index of a chunk, an *image* is the content of a snapshot,
-//! and `last` is the last log entry that a snapshot includes.
+//! The store passes its changes to `change_snapshots`, and `Snapshots::apply` handles them:
+//!
+//! * `Save` adds a chunk to the `draft`, a snapshot of this node's own state. Its last chunk makes the draft current.
+//! * `Stage` adds a chunk to the `staged` snapshot, which another node is sending. It becomes current only when a batch
+//!   installs it.
+//! * `Forget` says that no other node reads the `former` snapshot any more, the one before the current snapshot.
+//!
+//! All other generations are garbage, which `sweep_snapshots` removes a few chunks at a time. After a restart,
+//! everything but the current snapshot is garbage. Throughout, `last` is the last log entry that a snapshot includes.
 //!
 //! # Invariants
 //!
@@ -121,7 +123,7 @@ impl Snapshots {
                         self.draft = Some(self.begin_generation());
                     }
                     let draft = self.draft.as_mut().expect("an image begins with its first chunk");
-                    put(draft.next(*place), chunk)?;
+                    put(draft.next_key(*place), chunk)?;
                     // `whole` is set in the last chunk. A newer snapshot may have been installed meanwhile, and the
                     // draft is then garbage.
                     if let Some(meta) = whole {
@@ -146,7 +148,7 @@ impl Snapshots {
                     }
                     let (staged_last, staged) = self.staged.as_mut().expect("an image begins with its first chunk");
                     assert_eq!(staged_last, last, "one image is staged at a time");
-                    put(staged.next(*place), chunk)?;
+                    put(staged.next_key(*place), chunk)?;
                 }
             }
         }
@@ -171,8 +173,8 @@ impl Snapshots {
 }
 
 impl Partial {
-    /// Returns the key of the next chunk, which must have this index.
-    fn next(&mut self, place: u32) -> ChunkKey {
+    /// Counts the next chunk, which must have the index `place`, and returns its key.
+    fn next_key(&mut self, place: u32) -> ChunkKey {
         assert_eq!(place, self.count, "an image has no gaps");
         self.count += 1;
         (self.generation, place)
@@ -194,6 +196,7 @@ impl TableReader<'_> {
         let chunks = self.chunks()?;
         let row = chunks.get(key).map_err(|error| self.engine(error))?;
         let row = row.ok_or_else(|| corrupt_chunk(String::from("missing")))?;
+        // `record::body` verifies the row's checksum, and returns the bytes after it.
         record::body::<ChunkKey>(&key, row.value()).map(Bytes::copy_from_slice).map_err(corrupt_chunk)
     }
 
@@ -246,6 +249,7 @@ impl TableWriter<'_> {
 
     /// Removes a part of the chunks that are not needed any more.
     pub(super) fn sweep_snapshots(&self, snapshots: &mut Snapshots) -> Result<(), StoreError> {
+        // `sweep` returns true once no chunk of the generation is left.
         if let Some(generation) = snapshots.garbage.first().copied()
             && self.sweep(&mut self.chunks()?, (generation, 0)..=(generation, u32::MAX), SWEEP_CHUNKS)?
         {

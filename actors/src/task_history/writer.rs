@@ -1,10 +1,12 @@
 //! The main loop of the task history's thread.
 //!
-//! The replica must not wait for the disk, so it puts its *news* into a queue, the *feed*. News are finished tasks,
-//! gaps (tasks that the history has missed) and searches. The feed also carries *orders*, which are functions that
-//! other parts of the node want to run on the store. The *store* here is `HistoryStore`, the files of the history.
+//! When a task finishes, the replica must not wait until its summary is on disk. So it puts the task into a queue, the
+//! *feed*. This thread takes batches from the feed, and applies them to `HistoryStore`, the files of the history. A
+//! batch has three parts:
 //!
-//! The thread takes batches from the feed, passes them to the store, sends the responses, and reports failures.
+//! * `news` from the replica: finished tasks, gaps (tasks that the history has missed), and clients' searches.
+//! * `orders`: functions that other parts of the node want to run on the `HistoryStore`.
+//! * `position`: how far the replica had come when it sent the news. Its `mark` identifies the last finished task.
 
 use std::io;
 use std::path::PathBuf;
@@ -57,7 +59,9 @@ impl HistoryWriter {
         }
     }
 
+    /// Writes the tasks and gaps of a batch, and then answers its searches and runs its orders.
     fn handle(&mut self, FeedBatch { mut news, orders, position, .. }: FeedBatch) -> io::Result<()> {
+        // The files are not opened until there is work, or the replica has applied an entry or a snapshot.
         if self.store.is_none() && news.is_empty() && orders.is_empty() && !position.has_state() {
             return Ok(());
         }
@@ -65,9 +69,11 @@ impl HistoryWriter {
         let mut questions = Vec::new();
         for item in news.iter_mut().flatten() {
             match item {
-                TaskNews::Ended(ending) => {
-                    (self.settings.interpret)(ending);
-                    store.add(ending.abridge());
+                TaskNews::Ended(task) => {
+                    // `interpret` finds the command, the exit code and stderr in the task's input and output. `abridge`
+                    // then reduces the task to its summary.
+                    (self.settings.interpret)(task);
+                    store.add(task.abridge());
                 }
                 TaskNews::Skipped(mark, cause) => store.skip(*mark, *cause),
                 TaskNews::Asked(question) => questions.push(question.clone()),
@@ -78,6 +84,7 @@ impl HistoryWriter {
         // Records a gap if the store is still behind the replica. That happens if it could not be opened for earlier
         // batches, whose news are then lost.
         store.skip(position.mark, GapCause::Disk);
+        // Remove the oldest data beyond the limits, and write the new data. Searches and orders run even if that fails.
         let result = store.trim().and(store.flush());
         questions.iter().for_each(|question| self.answer(question, store.search(&question.search)));
         orders.into_iter().for_each(|order| order(&mut store));
@@ -95,6 +102,7 @@ impl HistoryWriter {
         Ok(store)
     }
 
+    /// Answers each search with a gap, because the files cannot be used.
     fn refuse_searches(&self, news: &[Vec<TaskNews>]) {
         for item in news.iter().flatten() {
             if let TaskNews::Asked(question) = item {
@@ -103,11 +111,13 @@ impl HistoryWriter {
         }
     }
 
+    /// Sends a page of results to the node that has asked for it.
     fn answer(&self, question: &HistoryQuestion, page: HistoryPage) {
         let ((to, mut response), outbound) = (question.answer(page), self.outbound.clone());
         let (feed, asker, search) = (self.feed.clone(), response.origin.node, question.search.clone());
         self.runtime.spawn(async move {
             if let Ok(Answer::TaskHistory(page)) = &mut response.result {
+                // If the page has gaps and is for another process, this tries to fill them first.
                 feed.complete(asker, search, page).await;
             }
             outbound.send(to, response.into());

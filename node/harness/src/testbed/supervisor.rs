@@ -1,15 +1,21 @@
 //! Decides whether the exit of a process fails the test, and otherwise restarts the process.
 //!
-//! A *program* is the user's application under test. It either embeds a node, or runs beside one as a *sidecar*. A
-//! *plain* node is a `tenure node` process. Nodes and their programs are identified by the node's index.
+//! Suppose that a test cuts a node off from the others, and the user's application on that node exits because it has
+//! lost its leadership. That is correct behaviour: in production, systemd or Kubernetes would start it again. So the
+//! exit is *excused*, and the application is restarted. The same exit in a healthy cluster fails the test.
 //!
-//! A correct program may exit when it loses its leadership or its database, and rely on systemd or Kubernetes to start
-//! it again. So an exit is *excused*, and the program is restarted, if a fault has affected it within the last TTL of a
-//! session. A fault affects a program if it freezes it, disturbs its proxies, or leaves it without a quorum.
+//! The code calls the user's application a *program*. It either embeds a node, or runs as a *sidecar* beside a *plain*
+//! node, which is a `tenure node` process. Both are identified by the node's index. A fault *affects* a program if it
+//! freezes it, disturbs its proxies, leaves it without a quorum, or stops a sidecar's node. An exit is excused if a
+//! fault has affected the program within the last TTL of a session (`application_session()`).
 //!
-//! The *timeline* is the test's log of events. An exit is *noted* once it is written there, and *reported* once the
-//! test has received an error about it, or has ordered it. `supervise` runs within an operation of the test, and can
-//! return such an error. `supervise_unattended` runs in the background, so it only notes the exit.
+//! Start with `supervise`, which runs within an operation of the test. It calls `update_excuses`, `report_panics` to
+//! search the programs' logs, and `supervise_program` to judge each exit. `supervise_unattended` does the same in the
+//! background, where no error can be returned. An exit that the test has requested with SIGTERM is handled separately,
+//! by `begin_shutdowns` and `await_shutdowns`.
+//!
+//! An exit is *noted* once it is in the timeline, the test's log of events. It is *reported* once the test has received
+//! an error about it, or has requested it.
 //!
 //! # Invariants
 //!
@@ -50,6 +56,7 @@ pub(super) struct Supervision {
     node_restart_at: Option<Instant>,
     /// The times at which that node has recently ended.
     node_ends: Vec<Instant>,
+    /// The progress of the search for panic messages in the program's log.
     panic_search: PanicSearch,
     /// The locations of the panics that were reported.
     panics: BTreeSet<String>,
@@ -78,7 +85,8 @@ impl Testbed {
     /// Returns the panic or the exit that must fail the test, and that no operation has reported.
     pub fn final_failure(&mut self) -> Option<String> {
         self.supervise_unattended();
-        // The test may have asked the program to end, or sent it a signal.
+        // A clean exit or a death by a signal is no error here, because the test may have asked the program to end, or
+        // sent it that signal.
         let is_error = |status: ExitStatus| status.code().is_some() && !is_clean(status);
         let exit = (0..self.supervised.len()).find_map(|index| {
             let status = self.unreported_exit(index)?;
@@ -86,6 +94,7 @@ impl Testbed {
             let what = self.describe_crash(index).or(error)?;
             Some(format!("{} {what}", self.program_name(index)))
         });
+        // `self.panic` is the first panic that must fail the test; `report_panics` sets it.
         self.panic.take().or(exit)
     }
 
@@ -95,6 +104,8 @@ impl Testbed {
         self.update_excuses();
         for index in 0..self.supervised.len() {
             self.report_panics(index);
+            // A crash or an exit without an excuse would fail the test, so it is only noted here. Otherwise
+            // `supervise_program` restarts the program if it has exited.
             if self.describe_crash(index).is_some() || self.supervised[index].excused_until.is_none() {
                 self.note_missed_exit(index);
             } else if !self.supervised[index].is_exit_reported
@@ -134,6 +145,8 @@ impl Testbed {
         }
     }
 
+    /// Begins to supervise the nodes that were added since the last call. Later events of the timeline are also written
+    /// to their logs.
     pub(super) fn supervise_new_nodes(&mut self) {
         for index in self.supervised.len()..self.processes.len() {
             self.timeline.mark_in(self.processes.log(index));
@@ -156,6 +169,7 @@ impl Testbed {
         for index in 0..self.supervised.len() {
             self.report_panics(index);
             self.supervise_program(index)?;
+            // Without an embedding application, the nodes are plain nodes, which are supervised separately.
             if self.processes.settings.application.is_none() {
                 self.supervise_node(index)?;
             }
@@ -173,10 +187,12 @@ impl Testbed {
             let shutdown = Shutdown { was_affected: self.is_affected(index) };
             self.supervised[index].shutdown = Some(shutdown);
         }
-        // `resume` looks for exits, which would kill a program whose wrapper has died of SIGTERM. So it comes first.
+        // Unfreeze all programs before the first signal. `resume` also looks for exits. After SIGTERM, it could find a
+        // dead wrapper, such as `sh -c`, and kill the real program behind it in the middle of its shutdown.
         nodes.iter().for_each(|&index| self.resume(index));
         for index in nodes {
             self.report_panics(index);
+            // Only a panic after the signal counts as a panic during the shutdown.
             self.supervised[index].recent_panic = None;
             self.program(index).into_iter().for_each(Child::terminate);
             self.supervised[index].is_exit_reported = true;
@@ -189,12 +205,16 @@ impl Testbed {
         let (began, mut verdict) = (Instant::now(), Ok(()));
         for &index in nodes {
             let Some(Shutdown { was_affected }) = self.supervised[index].shutdown else { continue };
+            // Wait for the exit. If the process is only a wrapper, `ended_with_group` also waits for the real program.
+            // `None` means that the time has run out.
             let status = loop {
                 match self.program(index).and_then(Child::ended_with_group) {
                     None if began.elapsed() < self.rules.timeout => tokio::time::sleep(POLL).await,
                     status => break status,
                 }
             };
+
+            // Judge the exit. The verdict keeps the first failure.
             self.report_panics(index);
             let panic = self.supervised[index].recent_panic.as_ref();
             let is_excused = |status| was_affected && !is_crash(status);
@@ -210,6 +230,7 @@ impl Testbed {
                 self.timeline.record(Event::Failure, &error.message);
                 verdict = verdict.and(Err(error));
             }
+
             if self.program(index).is_some_and(|child| child.is_wrapper) {
                 let name = self.program_name(index);
                 self.timeline
@@ -256,8 +277,9 @@ impl Testbed {
         self.supervised[index].restarted = self.last_start;
     }
 
-    /// Returns true if a program is still excused, or has run for a shorter time than an excuse lasts. So a program
-    /// that always exits soon after its start is watched until it does so without an excuse.
+    /// Returns true if the test must keep watching a program before it can trust it: the program is still excused, or
+    /// was restarted less than a session's TTL ago. Otherwise a program that always exits soon after its start could
+    /// pass the test, because only its excused exits would be seen.
     ///
     /// A program that a fault still affects is left out, because its excuse does not end.
     pub(super) fn is_on_probation(&mut self, index: usize) -> bool {
@@ -309,12 +331,15 @@ impl Testbed {
         let Some(status) = self.program(index).and_then(Child::ended) else { return Ok(()) };
         let (name, now) = (self.program_name(index), Instant::now());
         let crash = self.describe_crash(index);
+        // In both of these cases, an error is returned below, which reports the exit to the test.
         self.supervised[index].is_exit_reported = crash.is_some() || self.supervised[index].excused_until.is_none();
         if let Some(what) = crash {
             return Err(self.failure(index, &what));
         } else if self.supervised[index].excused_until.is_none() {
             return Err(self.failure(index, &format!("has exited by itself ({status})")));
         }
+
+        // The exit is excused. The first call that sees it schedules the restart, and a later call performs it.
         let restart_at = *self.supervised[index].restart_at.get_or_insert_with(|| {
             self.timeline.record(Event::Failure, &format!("{name} has exited because of the fault ({status})"));
             now + PROGRAM_RESTART_AFTER
@@ -338,6 +363,7 @@ impl Testbed {
         let Some((status, log)) = self.processes.ended(index) else { return Ok(()) };
         let (label, now) = (self.processes.label(index).to_owned(), Instant::now());
         let Supervision { node_restart_at, node_ends, .. } = &mut self.supervised[index];
+        // The first call that sees the exit counts it, and schedules the restart.
         let restart_at = *node_restart_at.get_or_insert_with(|| {
             self.timeline.record(Event::Failure, &format!("{label} ended ({status})"));
             node_ends.retain(|at| at.elapsed() < NODE_RESTART_WINDOW);
@@ -357,7 +383,8 @@ impl Testbed {
         Ok(())
     }
 
-    /// Reports the new panics of a program, each location once. The first of them becomes its recent panic.
+    /// Searches the log of a program for new panics, and writes each location to the timeline once. The first new panic
+    /// becomes the `recent_panic`. If panics fail the test, `self.panic` keeps the first report for the next operation.
     fn report_panics(&mut self, index: usize) {
         if !self.has_program() {
             return;
@@ -403,5 +430,6 @@ const PROGRAM_RESTART_AFTER: Duration = Duration::from_secs(1);
 /// it.
 const NODE_RESTART_AFTER: Duration = Duration::from_secs(2);
 
+/// A plain node that ends more than `NODE_RESTARTS_MAX` times within this period fails the test.
 const NODE_RESTART_WINDOW: Duration = Duration::from_secs(60);
 const NODE_RESTARTS_MAX: usize = 10;

@@ -1,23 +1,33 @@
 //! The driver of a handler: it polls the handler until it returns, a step halts it, or all its steps wait.
 //!
-//! Suppose that a handler joins a sleep of one day with an HTTP request outside of any step. The attempt should be
-//! suspended for the sleep, but that would drop the request. So the driver must know what the handler awaits, although
-//! it cannot look into a future. Each poll therefore gets a new waker, and the driver counts the clones of that waker
-//! which no step holds. A pending future keeps a clone of its waker, so each such clone stands for other work.
+//! The driver has two jobs: it chooses which step proceeds next, and it ends the attempt when only waiting is left. It
+//! shares the *journal* with the steps, which holds what the attempt knows about them. `journal.open()` returns the
+//! table of the *open* steps, which have begun and not yet returned. A step *halts* the handler by storing in the
+//! journal the error that ends the attempt.
 //!
-//! The handler is **at rest** if a poll has not woken it again, and **busy** if it awaits anything other than steps.
+//! # Choosing the next step
 //!
-//! A **wait** is a step that only waits for the cluster, such as a sleep. While it does so, it is **parked**, and the
-//! driver reads its record periodically. Steps return in the order in which the cluster saw them end, and a step's
-//! position in that order is its **end number** (see `handler::open_steps`).
+//! Suppose that a handler races a signal against a timer with `select!`, and the timer wins. A later attempt may find
+//! both outcomes stored, but must take the same branch. So a step does not begin or return until the driver allows it,
+//! and steps return in the order in which the cluster saw them end. A step's position in that order is its *end
+//! number*. The losers of each race are stored too, and a later attempt holds them back so that they lose again.
 //!
-//! The **journal** holds what the attempt knows about its steps, and `journal.open()` gives the steps that have begun
-//! and not returned. A step **halts** the handler by storing there the error that ends the attempt. In a **race**, such
-//! as `select!`, the handler drops the losing steps. Races are stored, and each attempt must decide them alike. So a
-//! step that lost in an earlier attempt is **held** back.
+//! The driver chooses only while the handler is *at rest*: its last poll has not woken it again, so it has finished
+//! reacting to the previous step.
+//!
+//! # Ending the attempt
+//!
+//! A *wait* is a step that only waits for the cluster, such as a sleep. Meanwhile it is *parked*, and the driver reads
+//! its record periodically. If all open steps wait, the attempt is suspended.
+//!
+//! Now suppose that a handler joins a sleep of one day with an HTTP request outside of any step. Such a handler is
+//! *busy*, and a suspension would drop its request. The driver cannot look into a future, but a pending future keeps a
+//! clone of its waker. So each poll gets a new waker, and each clone of it that no step holds stands for other work.
+//!
+//! # Reading order
 //!
 //! `drive` polls the handler directly until it reaches a step. From then on, each wake-up calls `poll_parked_steps` and
-//! `poll_handler`. If the handler is at rest, `poll_turns` lets the next step proceed, and if there is none,
+//! `poll_handler`. If the handler is at rest, `poll_next_step` lets the next step proceed. If there is none,
 //! `poll_suspension` decides whether the attempt ends.
 //!
 //! # Invariants
@@ -25,7 +35,7 @@
 //! * Steps return one at a time, and only while the handler is at rest.
 //! * Active steps finish before a halt or a suspension, unless the attempt must stop.
 //! * A handler that awaits nothing but waits is suspended without a delay. One that is certainly busy is never
-//!   suspended: it continues, or its task pauses.
+//!   suspended, unless a step needs the next attempt for its retry: it continues, or its task pauses.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -51,9 +61,11 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::submit::PAUSE;
 
-/// Runs a handler, and drops its future.
+/// Runs a handler for one attempt, and returns its result or the error that ends the attempt. The handler's future is
+/// dropped before this returns.
 pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes) -> Result<Bytes, TaskError> {
     let mut handler = handler.run(cx, payload);
+    // The first step creates the journal. Until then, the handler is polled like any other future.
     let before_steps = poll_fn(|context| match handler.as_mut().poll(context) {
         Poll::Pending if cx.begun_journal().is_none() => Poll::Pending,
         polled => Poll::Ready(polled),
@@ -64,7 +76,9 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
-    // Note the race that the handler may have decided just before it returned.
+
+    // The handler may have dropped the losers of a race just before it returned. `decide_race` notes that race, and
+    // halts the handler if it contradicts an earlier attempt.
     if !returned.as_ref().is_err_and(TaskError::is_retryable) {
         decide_race(journal);
     }
@@ -72,6 +86,7 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     // attempt may decide differently. It replaces a result, but not an error of the handler.
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
     let ending = journal.halted_by().or(lost_race).cloned().map_or(returned, Err);
+
     let task_continues = |error: &TaskError| {
         matches!(error.suspension(), Some(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)))
     };
@@ -93,13 +108,14 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
 struct WorkflowDriver<'a> {
     cx: &'a TaskCx,
     handler: BoxFuture<'a, Result<Bytes, TaskError>>,
-    /// The number of polls since the handler was last at rest.
-    restless_polls: u32,
+    /// The number of consecutive polls in which the handler has woken itself, and so was not at rest.
+    self_woken_polls: u32,
     /// The timer for the periodic check of the open steps, and for the next read of parked steps.
     tick: WorkflowTimer,
     /// The read of the task's steps that is in flight.
     reading: Option<BoxFuture<'a, ()>>,
-    /// The time that is left for a busy handler to reach stored steps that must return before the next open step.
+    /// The timer that runs while the next step is delayed, so that a busy handler can first reach the stored steps that
+    /// ended before it.
     catching_up: Option<WorkflowTimer>,
     /// The current period in which all steps wait, if the handler may be busy.
     standstill: Option<Standstill>,
@@ -134,7 +150,7 @@ enum OtherWork {
 impl<'a> WorkflowDriver<'a> {
     fn new(cx: &'a TaskCx, handler: BoxFuture<'a, Result<Bytes, TaskError>>) -> Self {
         let tick = Box::pin(sleep(TICK));
-        Self { cx, handler, restless_polls: 0, tick, reading: None, catching_up: None, standstill: None }
+        Self { cx, handler, self_woken_polls: 0, tick, reading: None, catching_up: None, standstill: None }
     }
 
     async fn run(mut self) -> Result<Bytes, TaskError> {
@@ -145,11 +161,13 @@ impl<'a> WorkflowDriver<'a> {
         .await
     }
 
-    /// Lets parked steps continue while the attempt runs.
+    /// Reads the task's steps once per `TICK` while a step is parked, and advances the read that is in flight. A read
+    /// wakes the parked steps that can continue.
     fn poll_parked_steps(&mut self, context: &mut Context<'_>) {
         while self.tick.as_mut().poll(context).is_ready() {
             self.tick.as_mut().reset(Instant::now() + TICK);
-            // Wakes all steps, to find those that the handler holds without polling them.
+            // Wake all steps. A step that is not polled afterwards is one that the handler keeps without awaiting it,
+            // as a buffered stream does, and it must not block the others.
             self.cx.journal().open().call_roll();
             if self.cx.journal().open().has(StepPhase::Parked) {
                 self.begin_read(Duration::ZERO, |_| true);
@@ -160,7 +178,8 @@ impl<'a> WorkflowDriver<'a> {
         }
     }
 
-    /// Reads the steps after a delay, if that is still needed and no read is in flight.
+    /// Starts a read of the task's steps from the cluster, unless one is in flight. The read is skipped if, after
+    /// `delay`, `is_needed` returns false for the next event of the open steps.
     fn begin_read(&mut self, delay: Duration, is_needed: fn(NextStepEvent) -> bool) {
         let cx = self.cx;
         let read = async move {
@@ -181,27 +200,35 @@ impl<'a> WorkflowDriver<'a> {
         if let Poll::Ready(returned) = self.handler.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Poll::Ready(returned);
         }
+
         let journal = self.cx.journal();
+        // After a halt, the active steps, whose code or request is running, may finish first.
         if let Some(error) = journal.halted_by() {
             let has_active = journal.open().has_active();
             return if has_active && !self.cx.is_cancelled() { Poll::Pending } else { Poll::Ready(Err(error.clone())) };
         }
+
+        // A handler that has woken itself is not at rest yet, and will be polled again.
         let is_woken = poll_waker.is_woken.load(Ordering::SeqCst);
-        if is_woken && self.restless_polls < RESTLESS_POLLS_MAX {
-            self.restless_polls += 1;
+        if is_woken && self.self_woken_polls < SELF_WOKEN_POLLS_MAX {
+            self.self_woken_polls += 1;
             return Poll::Pending;
         }
-        self.restless_polls = 0;
+
+        // The handler is at rest, so it has dropped all losers of a race. If that race contradicts an earlier attempt,
+        // `decide_race` halts the handler, and the next poll handles the halt.
+        self.self_woken_polls = 0;
         journal.open().note_rest();
         decide_race(journal);
         if journal.halted_by().is_some() {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         // The variables `poll_waker` and `waker` hold two of the references. A handler that keeps waking itself counts
         // as one further clone.
         let other_work = self.other_work(&waker, Arc::strong_count(&poll_waker) - 2 + usize::from(is_woken));
-        ready!(self.poll_turns(other_work, context));
+        ready!(self.poll_next_step(other_work, context));
         let ending = ready!(self.poll_suspension(other_work, context));
         journal.halt(ending.clone());
         Poll::Ready(Err(ending))
@@ -219,15 +246,18 @@ impl<'a> WorkflowDriver<'a> {
         }
     }
 
-    /// Gives the turn to the next step. Is ready if no step waits for its turn.
-    fn poll_turns(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
+    /// Lets the next step begin or return. Returns `Ready` only if no step is waiting for that permission.
+    fn poll_next_step(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
         let journal = self.cx.journal();
         let next = journal.open().next();
-        // `next` is what the open steps can do next, and `end_number` is its place in the order. New work comes after
-        // all stored steps, and zero means that there is no order to keep.
+        // `next` is what the open steps can do next, and `end_number` is its position in the order of ends. Zero means
+        // that there is no order to keep.
         let end_number = match next {
             NextStepEvent::Nothing => return Poll::Ready(()),
+            // A step can return its outcome to the handler.
             NextStepEvent::Return(_, end_number) => end_number,
+            // Steps without an outcome can begin, or only the held-back loser of a stored race is left. Both come after
+            // all stored steps.
             NextStepEvent::Begin | NextStepEvent::Held(_) => u32::MAX,
             // The step that goes first still has work to do.
             NextStepEvent::Await(_) => 0,
@@ -246,9 +276,8 @@ impl<'a> WorkflowDriver<'a> {
         // so.
         let is_handler_behind = || journal.open().lacks_end_before(end_number);
         let has_active = journal.open().has_active();
-        // `Held` means that only the loser of a stored race could continue, which pauses the task (see
-        // `handler::races`). To avoid that pause, the handler gets time to catch up even if it is not certain that it
-        // is busy.
+        // A handler that awaits only the loser of a stored race (`Held`) contradicts that race, which pauses the task.
+        // To avoid that pause, the handler gets time to catch up even if it is not certain that it is busy.
         let may_avert_pause = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
         let may_catch_up = other_work == OtherWork::Certain || may_avert_pause;
         if may_catch_up && !has_active && is_handler_behind() {
@@ -258,7 +287,7 @@ impl<'a> WorkflowDriver<'a> {
             self.catching_up.take_if(|timer| !timer.is_elapsed());
         }
 
-        // Handle the effects of races, and then let the step proceed.
+        // Handle the effects of races, and then let the step proceed. A `ticket` identifies an open step.
         match next {
             NextStepEvent::Held(ticket) => {
                 // The handler has not reached the stored winner in time. That does not prove that its code has changed,
@@ -277,6 +306,7 @@ impl<'a> WorkflowDriver<'a> {
             }
             _ => {}
         }
+        // `proceed` wakes the chosen steps, and returns true if there were any.
         if journal.open().proceed(next) {
             // The handler may hold the step without polling it, and then the next one needs its turn.
             context.waker().wake_by_ref();
@@ -286,12 +316,16 @@ impl<'a> WorkflowDriver<'a> {
 
     /// Returns the error that suspends or pauses an attempt whose steps all wait.
     fn poll_suspension(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<TaskError> {
+        // `awaited` has the names of the waiting steps, or none while another step is active. A *deferred* step waits
+        // for its retry, and can continue only in the next attempt.
         let (awaited, changes, is_deferred) = {
             let open = self.cx.journal().open();
             (if open.has_active() { Vec::new() } else { open.awaited() }, open.changes(), open.has(StepPhase::Deferred))
         };
         self.standstill.take_if(|standstill| awaited.is_empty() || standstill.changes != changes);
         let Some(first) = awaited.first() else { return Poll::Pending };
+
+        // All steps wait. If the handler may be busy, its other work gets some time to finish.
         if other_work != OtherWork::None {
             let standstill = self.standstill.get_or_insert_with(|| {
                 // The waker's clone may be left over from work that has just ended, which a further poll will show.
@@ -299,7 +333,8 @@ impl<'a> WorkflowDriver<'a> {
                 Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(SUSPENSION_DELAY)), slot_loan: None }
             });
             ready!(standstill.timer.as_mut().poll(context));
-            // A step that waits for its retry can continue only in the next attempt.
+            // A handler that is certainly busy gets still more time, and then its task pauses. With a deferred step,
+            // the attempt is suspended nevertheless, because that step needs the next attempt.
             if other_work == OtherWork::Certain && !is_deferred {
                 ready!(standstill.poll_extension(self.cx, context));
                 let wait = quoted(first);
@@ -316,7 +351,8 @@ impl<'a> WorkflowDriver<'a> {
 }
 
 impl Standstill {
-    /// Gives a busy handler more time, and lends its slot meanwhile. The attempt must not reach its time limit.
+    /// Gives a busy handler more time, and lets the worker use its slot meanwhile. The wait takes at most half of the
+    /// attempt's remaining time, so that the attempt does not reach its time limit.
     fn poll_extension(&mut self, cx: &TaskCx, context: &mut Context<'_>) -> Poll<()> {
         if self.slot_loan.is_none() {
             self.slot_loan = Some(Slot::lend_current(None));
@@ -326,7 +362,7 @@ impl Standstill {
     }
 }
 
-/// The waker of one poll.
+/// The waker of one poll of the handler. It records the wake-up, and passes it on to the Tokio task.
 struct PollWaker {
     task: Waker,
     is_woken: AtomicBool,
@@ -356,4 +392,4 @@ const TICK: Duration = Duration::from_secs(1);
 const ANSWER_DELAY: Duration = Duration::from_millis(2);
 
 /// A handler that wakes itself so often counts as being at rest. Otherwise a loop that yields would stop all steps.
-const RESTLESS_POLLS_MAX: u32 = 64;
+const SELF_WOKEN_POLLS_MAX: u32 = 64;

@@ -4,9 +4,15 @@
 //! cluster, which picks the winner and stores it in the record of the wait (W17 in `docs/internals/rules.md`). This
 //! module then converts the winner's value with the function that the handler gave for that source.
 //!
-//! `First::wait` runs the race as a step, which an `ActiveStep` represents while the handler is at it.
-//! `find_or_begin_wait` takes the record that an earlier attempt has stored, or asks the cluster to begin the wait.
-//! When the record has an outcome, `event_of_winner` converts it.
+//! The race is a step, so a later attempt finds its record and gets the same winner. The public methods only collect
+//! the sources, and `First::wait` does the work:
+//!
+//! 1. `find_or_begin_wait` takes the record that an earlier attempt has stored, or asks the cluster to begin the wait.
+//! 2. The step waits until the record has an outcome. The attempt may be suspended meanwhile.
+//! 3. `event_of_winner` converts that outcome.
+//!
+//! An `ActiveStep` represents the step while the handler awaits it. Its methods `halt`, `pause` and
+//! `pause_at_unreadable` end the attempt. Their futures never complete, so they fit any return type.
 
 use std::future::{IntoFuture, ready};
 use std::time::{Duration, SystemTime};
@@ -50,6 +56,7 @@ use crate::tasks::schedules::unix_time;
 pub struct First<'a, E> {
     cx: &'a TaskCx,
     name: String,
+    /// The names of the signals, children and timers that compete.
     sources: Vec<String>,
     /// The conversion for each source, in the same order.
     arms: Vec<Arm<'a, E>>,
@@ -114,17 +121,20 @@ impl<'a, E: Send + 'a> First<'a, E> {
     /// Runs the race as a step, and returns the winner's event, or `None` after the timeout.
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
         let active = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
-        // `opened_at` remembers how far the handler has come, for the check that this wait does not take the place of
-        // an earlier wait that a deployment has renamed or removed.
+        // `opened_at` records which steps have returned to the handler so far. `find_or_begin_wait` needs it.
         let (cx, opened_at, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
-        // Until the cluster has recorded this wait, later waits for the same sources are held back.
+        // Until the cluster has recorded this wait, later waits for the same sources are held back, so that waits
+        // receive signals in the order in which the handler opened them.
         active.set_unsent_sources(sources.clone());
+
         let work = async {
             let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, opened_at, until).await).await;
             (PassedWait::of(&record), self.event_of_winner(&active, record).await)
         };
+        // `run` does the work, and then waits until this step is the next one that may return to the handler.
         let (passed, event) = active.run(work.boxed()).await;
-        // Remember that this wait has returned to the handler. `dropped_signals` needs that to detect skipped waits.
+        // Note in the attempt's record of its steps that the handler has passed this wait. Later checks use that to
+        // find stored waits that changed code has skipped.
         cx.journal().note_wait(&active.name, passed);
         let Some(event) = event else { return Ok(None) };
         event.await.map(Some)
@@ -135,6 +145,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
     async fn event_of_winner(self, active: &ActiveStep<'_>, record: StepRecord) -> Option<RaceEvent<'a, E>> {
         let Self { name, sources, mut arms, .. } = self;
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };
+        // A plain wait for one signal stores no winner. That signal has the name of the wait.
         let winner = record.winner.unwrap_or(name);
         let Some(index) = sources.iter().position(|source| *source == winner) else {
             let (wait, winner, rerun) = (quoted(&active.name), quoted(&winner), active.rerun_advice());
@@ -175,16 +186,21 @@ async fn find_or_begin_wait(
     } else {
         StepAction::First { fence, of: sources.to_vec(), until }
     };
-    // A deployment may have changed the sources of an open race.
+    // A deployment may have changed the sources of an undecided race, whose stored sources are in `of`. The new sources
+    // are then sent to the cluster.
     let is_outdated = |known: &StepRecord| known.outcome.is_none() && !known.of.is_empty() && known.of != sources;
+    // `claim_record` reserves the step's name in this attempt, and returns the record of an earlier attempt, if any.
     let record = match active.claim_record().await {
         Some(known) if !is_outdated(&known) => known,
         Some(_) => active.send(action).await,
+        // The wait is new. If it takes the place of a stored wait that a deployment has renamed or removed, the signal
+        // of that wait would be lost, so the task pauses instead.
         None => match pause_before_wait(active, opened_at, sources) {
             Some(pause) => active.halt(pause).await,
             None => active.send(action).await,
         },
     };
+    // The cluster has recorded the wait, so later waits for the same sources may begin.
     active.set_unsent_sources(Vec::new());
     record
 }

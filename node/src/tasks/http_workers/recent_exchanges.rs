@@ -1,15 +1,19 @@
 //! Protects attempts from being lost when a worker abandons a poll without reading its response.
 //!
-//! A *poll* is a worker's request for attempts, and lists those that it already has. Its *key* lets the worker ask for
-//! the same response again. A *report* carries the outcome of an attempt.
+//! An external worker asks for attempts with a *poll*, which lists the attempts that it already has. If the node has
+//! sent an attempt that a later poll does not list, that attempt counts as dropped. The worker sends the outcome of an
+//! attempt in a *report*.
 //!
-//! A worker may abandon its poll when one of its attempts has ended, and send a new one. `tenure worker exec` of
-//! release 0.3.0 does so. If the poll has no key, attempts in the unread response would count as dropped, and an
-//! at-most-once task would be lost without any fault. So two rules apply to polls without a key:
+//! Suppose that a worker has a poll open when its attempt A ends. It reports A, abandons the poll, and sends a new one,
+//! as `tenure worker exec` of release 0.3.0 does. If the node has just put attempt B into the abandoned poll's
+//! response, the worker never sees B. So B counts as dropped, and an at-most-once task would be lost without any fault.
 //!
-//! * A poll that names an attempt which was just reported gets no attempts. Nor do the attempts that it fails
-//!   to list count as dropped, because the next poll may have overtaken it.
-//! * After a poll has got an at-most-once attempt, the response to a report waits for a moment.
+//! A poll with a key is safe, because the worker can ask for the same response again. Two rules protect the others:
+//!
+//! * A poll that still lists a recently reported attempt is about to be abandoned, so it gets no attempts. Its list is
+//!   ignored too, because a newer poll may have arrived first. See `note_report` and `is_outdated`.
+//! * After a poll has received an at-most-once attempt, the responses to reports are delayed briefly. That gives the
+//!   worker time to read the poll's response before it abandons the poll. See `note_answer` and `delay`.
 //!
 //! Both rules only avoid losses. Even without them, no attempt would run twice.
 
@@ -21,6 +25,7 @@ use protocol::Fence;
 /// The recent reports and responses of one worker.
 #[derive(Default)]
 pub(super) struct RecentExchanges {
+    /// The time of each recent report, by the fencing token of its attempt.
     reported: BTreeMap<Fence, Instant>,
     /// The same reports, the oldest first. A busy worker has thousands.
     order: VecDeque<(Instant, Fence)>,
@@ -38,7 +43,8 @@ impl RecentExchanges {
         self.reported.insert(fence, now);
     }
 
-    /// Returns true if the worker may abandon a poll that names these attempts at any moment.
+    /// Returns true if one of the attempts that a poll lists as `held` was reported recently. The worker may abandon
+    /// such a poll at any moment.
     pub(super) fn is_outdated(&self, now: Instant, held: &[Fence]) -> bool {
         held.iter().filter_map(|fence| self.reported.get(fence)).any(|&at| now < at + RECENT)
     }

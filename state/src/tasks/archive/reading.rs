@@ -76,6 +76,7 @@ impl State {
         if self.catalog().index.is_empty() {
             return None;
         }
+        // `ArchiveListing::of` returns `Some` for a query that lists tasks.
         let is_needed = match (query, ArchiveListing::of(query)) {
             (Query::ArchiveFile { .. }, _) => true,
             (_, Some(listing)) => listing.needs_archive(self.catalog(), from_memory),
@@ -159,6 +160,7 @@ impl ArchiveReader<'_> {
         }
         let frames = self.frames(task)?;
         self.bytes += frames.iter().map(Bytes::len).sum::<usize>();
+        // The first frames hold the record, and the remaining ones hold the task's other rows.
         let mut items = frames.iter().map_while(|frame| wire::decode::<Item>(frame, wire::MAX_ENCODED).ok());
         let record = record_from(&mut items).filter(|record| record.id() == task && record.state().is_final());
         let Some(record) = record.filter(|record| is_wanted(record) && self.is_visible(record)) else {
@@ -167,6 +169,8 @@ impl ArchiveReader<'_> {
         if self.is_past_keep(&record) {
             self.past_keep.insert(task);
         }
+
+        // Put the record and its rows back into the copy.
         let tasks = &mut self.state.tasks;
         tasks.records.add(record);
         for item in items {
@@ -196,11 +200,13 @@ impl ArchiveReader<'_> {
         let catalog = self.state.catalog();
         let Some(bundle) = catalog.bundle_of(task) else { return Ok(Vec::new()) };
         let Some(frames) = catalog.frames_of(bundle.number) else {
+            // The bundle is stored, so its frames exist only in its file.
             let Some(file) = bundle.file() else { return Ok(Vec::new()) };
             let frames = self.files.frames(file, task)?;
             self.lost = frames.is_none().then_some(task);
             return Ok(frames.unwrap_or_default());
         };
+        // The catalog still has the frames of the whole bundle. Group them by task once, for all later calls.
         let by_task = self.unstored.entry(bundle.number).or_insert_with(|| {
             let mut by_task = BTreeMap::<TaskId, Vec<Bytes>>::new();
             frames.for_each(|frame| by_task.entry(frame.task).or_default().push(frame.bytes.clone()));
@@ -211,10 +217,11 @@ impl ArchiveReader<'_> {
 
     /// Returns true if the task's own retention period (`keep`) has passed.
     fn is_past_keep(&self, record: &Record) -> bool {
-        let of_bundle = || self.state.catalog().bundle_of(record.id()).map(|bundle| bundle.term.keep_until);
+        let bundle_keep_until = || self.state.catalog().bundle_of(record.id()).map(|bundle| bundle.term.keep_until);
         // A child lasts as long as its parent, whose retention period its bundle has taken over. A task that another
         // task depends on (a pinned task) does not expire.
-        let keep_until = if record.options.is_child() { of_bundle() } else { record.expires_at() };
+        let keep_until = if record.options.is_child() { bundle_keep_until() } else { record.expires_at() };
+        // `None` is less than any time, so a task without such a time counts as past its period.
         keep_until <= Some(self.state.time) && !self.state.tasks.pins.has(record.id())
     }
 
@@ -231,10 +238,11 @@ impl ArchiveReader<'_> {
     fn with_archive_facts(&self, mut answer: Answer) -> Answer {
         let Answer::Details(found) = &mut answer else { return answer };
         for details in found.iter_mut().flatten() {
-            let Some(place) = self.state.catalog().index.get(details.task) else { continue };
+            let Some(indexed) = self.state.catalog().index.get(details.task) else { continue };
             details.is_archived = true;
             details.is_past_keep = self.past_keep.contains(&details.task);
-            details.is_acknowledged = place.is_acknowledged && !self.state.tasks.pins.has(details.task);
+            // The flag says that the task may be evicted: a client has confirmed its result, and no task depends on it.
+            details.is_acknowledged = indexed.is_acknowledged && !self.state.tasks.pins.has(details.task);
             // `lingers_until` is the time until which a record is retained for replay, which applies only in memory.
             details.lingers_until = None;
         }
@@ -253,6 +261,8 @@ impl Tasks {
             }
             Query::Steps(query) | Query::NewSteps(query, _) => (Some(query.task), &[]),
             Query::Details(tasks, _) | Query::Describe { tasks, .. } => (None, tasks),
+            // A key leads to its holder, or to the newest task or replay that was submitted with it. `NewestWithKey`
+            // needs the holder only if it is archived.
             Query::TaskWithKey(key) => (holder(key).or_else(|| self.newest_with_key(key)), &[]),
             Query::NewestWithKey(key) => {
                 (holder(key).filter(|task| self.is_archived(*task)).or_else(|| self.newest_with_key(key)), &[])

@@ -11,7 +11,7 @@
 //!
 //! At-most-once tasks are marked one by one: `in_doubt_marks_of_successor` chooses the marks, `mark_in_doubt` records
 //! them, and `decide_held` applies the operator's decision. Any other task may be a workflow that made progress in the
-//! lost cluster, which is the subject of `inherited`.
+//! lost cluster, which the child module `inherited` handles.
 //!
 //! # Invariants
 //!
@@ -86,6 +86,8 @@ pub(crate) enum InDoubtMark {
 /// All in-doubt marks of tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct InDoubtMarks {
+    /// The marks, sorted by their variant first. `Start` is the first variant, so the held tasks form one range at the
+    /// beginning.
     all: OrdSet<(InDoubtMark, TaskId)>,
     /// The numbers of held tasks, by kind. No number is zero.
     held: OrdMap<Arc<str>, u64>,
@@ -164,6 +166,8 @@ impl InDoubtMarks {
 impl Tasks {
     /// Returns the marks that a new cluster gets if it is restored or recovered from this state.
     pub(crate) fn in_doubt_marks_of_successor(&self) -> impl Iterator<Item = (TaskId, InDoubtMark)> {
+        // Mark each task that may still submit an at-most-once undo task, for itself (`undo`) or for one of its steps
+        // (`workflows`).
         let undo_marks =
             self.undo.owners_of(Delivery::AtMostOnce).chain(self.workflows.owners_of(Delivery::AtMostOnce));
         let undo_marks = undo_marks.map(|id| (id, InDoubtMark::Undo));
@@ -173,7 +177,10 @@ impl Tasks {
             .chain(undo_marks)
     }
 
+    /// Returns the mark that one task gets in the new cluster, if it needs one.
     fn in_doubt_mark_of_successor(&self, id: TaskId, stored: &StoredTask) -> Option<InDoubtMark> {
+        // The stage determines what the lost cluster may have done next. A cancelled task can run again if it is a
+        // member of a job, or can be replayed.
         let mark = match stored.stage() {
             TaskStage::Pending => InDoubtMark::Start,
             TaskStage::Assigned => InDoubtMark::Attempt,
@@ -182,7 +189,8 @@ impl Tasks {
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();
-        // Here, `successor_of` is about tasks and not clusters: it returns the task that has repeated this one.
+        // A task that has been replayed already needs no mark. Despite its name, `successor_of` is not about clusters:
+        // it returns the task that has repeated this one.
         let is_replayed = mark == InDoubtMark::Replay && self.successor_of(&record).is_some();
         // The pending undo task of a step is held even if its guarantee is at least once: the workflow may have
         // succeeded in the lost cluster, and then nothing must be undone. This does not apply to an undo task that
@@ -198,6 +206,7 @@ impl Tasks {
     /// attempt.
     pub(crate) fn mark_in_doubt(&mut self, id: TaskId, mark: InDoubtMark) -> bool {
         let fits = match mark {
+            // A task with a stopping attempt cannot be held, because that attempt may still be running.
             InDoubtMark::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
             InDoubtMark::Attempt => self.stage(id) == Some(TaskStage::Assigned),
             InDoubtMark::Undo => self.has_undo_records(id),
@@ -217,8 +226,10 @@ impl Tasks {
         true
     }
 
-    /// Releases or drops the held tasks among `tasks`. If that is too much work for one command, the answer names the
-    /// last task that was handled, so that the client can continue after it.
+    /// Releases or drops the held tasks among `tasks`. `step` is the context of the command that is being applied.
+    ///
+    /// The answer has the same form as for a purge: `count` is the number of handled tasks. If the work is too much for
+    /// one command, `next` is the last handled task, so that the client can continue after it.
     pub(crate) fn decide_held(
         &mut self,
         verdict: HeldVerdict,
@@ -244,10 +255,12 @@ impl Tasks {
         Ok(Answer::Purged { count, next: None })
     }
 
+    /// Removes the mark of a held task, so that it can start.
     fn release_held(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.detach(id);
         let record = self.records.get(&id).expect("a held task has a record").record();
         self.in_doubt.clear_task_marks(id, &record.spec().kind);
+        // `settle` queues the task unless something else holds it, and the changes tell the master.
         step.changes.extend(self.settle(id));
     }
 

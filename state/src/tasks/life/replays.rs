@@ -1,12 +1,15 @@
 //! Replays of dead tasks, in the order of their dependencies (D45 in `docs/internals/rules.md`).
 //!
-//! Suppose that t2 has failed because t1, which it waited for, has failed. If both are replayed, the replay of t2 waits
-//! for the replay of t1. In general, a replay waits for the unmet dependencies of its dead task, which are called its
-//! *needs*, or for their successors. A task, its replay, the replay of that replay and so on form a *lineage*.
+//! Suppose that t2 has failed because t1, which it waited for, has failed. An operator replays both, which creates t3
+//! for t1 and t4 for t2. Then t4 must wait for t3, because t1 will never have a result.
 //!
-//! A task's *successor* is the next task in its lineage. `Tasks::replay` handles a request. It first checks all tasks
-//! with `check_replay`. For each task, `replay_of` then builds the definition of the new task or gives the reason for
-//! leaving it out, and `dependencies_of_replay` decides what the new task waits for.
+//! In this example, t1 is a *need* of t2: a dependency that was still unmet when t2 ended. t3 is the *successor* of t1.
+//! A task, its successor, the successor of that task and so on form a *lineage*. So a replay waits for the newest task
+//! in the lineage of each need.
+//!
+//! `Tasks::replay` handles a request. It first checks all tasks with `check_replay`. For each task, `replay_of` then
+//! builds the definition of the new task or gives the reason for leaving it out, and `dependencies_of_replay` decides
+//! what the new task waits for.
 
 use std::collections::BTreeSet;
 
@@ -102,25 +105,32 @@ impl Replay {
 }
 
 impl Tasks {
-    /// Replays the next tasks of a request. The request is refused only if the first of them is refused, or if a task
-    /// fails the checks of `check_replay`. Otherwise the results may cover only some tasks, and the client sends the
-    /// request again.
+    /// Replays the tasks of a request that earlier requests have not handled, and returns one result for each.
+    /// `allowance` has the quotas and the pauses of task types that new tasks must respect. `step` is the context of
+    /// the command that is being applied, and not a step of a workflow.
+    ///
+    /// The request is refused only if its first new task is refused, or if any task fails `check_replay`. After a later
+    /// refusal, or after too much work, the results cover only the first tasks, and the client sends the request again
+    /// for the rest.
     pub(crate) fn replay(
         &mut self,
         request: &Replay,
         allowance: Allowance<'_>,
         step: &mut Step<'_>,
     ) -> Result<Vec<Replayed>, Refused> {
+        // Check the whole request before anything changes. `check_known` refuses fields that this build does not know.
         request.check_known()?;
         request.changes.check()?;
         check_size(request.tasks.len(), MAX_FORGOTTEN)?;
         check_size(request.kept_steps.len(), MAX_TASK_STEPS as usize)?;
         let tasks = request.tasks.get(request.answered as usize..).unwrap_or_default();
         tasks.iter().try_for_each(|&dead| self.check_replay(dead, request))?;
+
         // The free bytes of the quota, and the part of the quota that tasks may take. `submit_one` updates both.
         let (mut room, mut share) = (allowance.quota.left(allowance.taken), allowance.share);
         let (mut results, mut handled_bytes) = (Vec::new(), 0);
         for &dead in tasks {
+            // `unmet.after` lists the needs of the dead task.
             let unmet = self.unmet_of(dead).unwrap_or_default();
             // Resolving a need walks through its lineage, so each task on that walk counts as work of this command.
             handled_bytes +=
@@ -128,13 +138,14 @@ impl Tasks {
             let result = match self.replay_of(dead, &unmet, request) {
                 Ok((task, lacks)) => {
                     handled_bytes += task.size() + self.workflows.bytes_of(dead);
-                    // Checks the quota of the prefix of the task.
+                    // A *ceiling* is the quota of a prefix. The task is submitted only if it fits its prefix's quota.
                     let fits = self.check_ceiling(&task, allowance.ceilings);
                     fits.and_then(|()| {
                         self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
                     })
                     .map(|replay| Replayed::new(replay, lacks))
                 }
+                // This is no refusal: the task is left out, or has a replay already.
                 Err(result_without_replay) => Ok(result_without_replay),
             };
             match result {
@@ -142,7 +153,7 @@ impl Tasks {
                 Err(refused) if results.is_empty() => return Err(refused),
                 Err(_) => break,
             }
-            // A command that handles more bytes would delay heartbeats (F28).
+            // A command that handles more bytes would delay heartbeats (F28 in `docs/internals/rules.md`).
             if handled_bytes > MAX_PAGE_BYTES {
                 break;
             }
@@ -157,6 +168,8 @@ impl Tasks {
         require(is_allowed && self.is_replayable(dead), RefusalCode::NOT_DEAD, dead.0)?;
         require(self.is_within_prefix(dead, request), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
         if request.choice == ReplayChoice::Named {
+            // This refuses a child, a closing task, and a task whose key another unfinished task has. With the other
+            // choices, `replay_of` leaves such a task out instead.
             self.check_independent(dead)?;
             request.kept_steps.iter().try_for_each(|name| self.check_kept_step(dead, name))?;
         }
@@ -170,14 +183,14 @@ impl Tasks {
         let record = self.records[&task].record();
         let (own_limits, hook) = (self.permits.named_by(task), record.options.on_failure());
         let limits = hook.iter().map(|hook| &hook.task.plan.limits).chain([&own_limits]);
-        let owners = record.options.hook_for().into_iter().flat_map(|notice| notice.names());
-        let mut names = limits.flat_map(|it| it.names.iter().chain(&it.one_per)).chain(owners);
+        let reported_names = record.options.hook_for().into_iter().flat_map(|notice| notice.names());
+        let mut names = limits.flat_map(|limits| limits.names.iter().chain(&limits.one_per)).chain(reported_names);
         names.all(|name| name.starts_with(&request.prefix))
             && hook.iter().all(|hook| request.kinds.contains(&hook.task.spec.kind))
     }
 
-    /// Returns the definition of a task's replay, and a needed task whose result it will lack. Fails with the reason if
-    /// the task gets no new replay.
+    /// Returns the definition of a task's replay, and a needed task whose result it will lack. If the task gets no new
+    /// replay, `Err` has the result for the client: the existing replay, or the reason for leaving the task out.
     fn replay_of(
         &self,
         dead: TaskId,
@@ -196,6 +209,9 @@ impl Tasks {
         if let Some(rival) = self.rival_of(dead) {
             return Err(Replayed::Rival(rival));
         }
+
+        // Copy the dead task with the requested changes. `OptionOwner::Work` keeps the options that belong to the work
+        // itself, and drops those that applied to only one submission. `into_replay` sets the idempotency key.
         let mut task = self.repetition_of(dead, OptionOwner::Work, &request.changes).into_replay(dead);
         let (after, lacks) = self.dependencies_of_replay(unmet, request)?;
         (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
@@ -213,7 +229,8 @@ impl Tasks {
         unmet: &PlanView,
         request: &Replay,
     ) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Replayed> {
-        // Decides if a needed task that has neither a result nor a replay prevents this replay (see `ReplayChoice`).
+        // Decides if a needed task that has neither a result nor a replay prevents this replay. With `Listed`, a need
+        // that is in the request comes earlier, so it was skipped if it has no replay by now.
         let is_obstacle = |need: TaskId| match request.choice {
             ReplayChoice::Named => false,
             ReplayChoice::Listed => request.tasks.contains(&need),
@@ -226,12 +243,14 @@ impl Tasks {
             // The pair is the newest task of the need's lineage and its stage, which is `None` if its record has
             // expired or the client may not see it.
             match last_in_lineage {
+                // The need is met.
                 (_, Some(TaskStage::Done)) => {}
-                // The replay of a needed task is awaited even if it has failed already, so that the outcome does not
-                // depend on how fast it failed.
+                // Wait for an unfinished task. The replay of a needed task (`last != need`) is awaited even if it has
+                // failed already, so that the outcome does not depend on how fast it failed.
                 (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
                 // The dead task only needed this one to end, with or without a result.
                 _ if unmet.any_end => {}
+                // No result will come. Either the task is left out, or its replay runs without that result.
                 (last, _) if is_obstacle(last) => return Err(Replayed::Needs(last)),
                 (last, _) => lacks = lacks.or(Some(last)),
             }

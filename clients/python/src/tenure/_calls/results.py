@@ -1,11 +1,12 @@
 """The result and the effects of an attempt, in the form in which they are sent and read.
 
-The *view* of a task is its JSON document from the HTTP API. A framework such as Django may wrap a result in an
-*envelope*, which the function's ``_shown_result`` removes. *Remarks* are warnings about values that do not match their
-annotations.
+Suppose that a task function is annotated with ``-> Invoice``. When it has returned, the worker calls ``output_of`` to
+check the value against that annotation and encode it as JSON, and ``effects_of`` to collect the effects. A client later
+calls ``read_result`` to turn the stored JSON back into an ``Invoice``. Both sides log *remarks*, which are warnings
+about values that do not match their annotations.
 
-A worker calls ``output_of`` and ``effects_of`` when a task function has returned, to build the report for the cluster.
-A client calls ``read_result`` to turn the stored output back into the annotated type.
+A framework such as Django may wrap each result in an *envelope*. The task function then has a ``_shown_result``, a
+function that unwraps it.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ def dump_result(function: TaskFunction[Any, Any] | None, result: Any) -> str:
         return dumps(result)
     remarks: Remarks = []
     try:
-        # `_parameters.result` is the return annotation. `sent` applies it for the worker, and `received` for a client.
+        # `_parameters.result` is the return annotation. Its method `sent` returns the value to encode and a flag that
+        # is not needed here. Its method `received` does the conversion for a client.
         result = function._parameters.result.sent(result, remarks)[0]
     except ValueError as error:
         remarks.append(str(error))
@@ -58,10 +60,12 @@ def dump_result(function: TaskFunction[Any, Any] | None, result: Any) -> str:
 def read_result(function: TaskFunction[Any, Any] | None, view: Mapping[str, Any]) -> Any:
     """Return the result in the final status of a task, as its function annotates it and without any envelope.
 
-    The result of a task of another kind stays as it is. Raises :class:`Invalid` if the annotation refuses the result.
+    ``view`` is the task's JSON document from the HTTP API. The result of a task of another kind stays as it is. Raises
+    :class:`Invalid` if the annotation refuses the result.
     """
     if function is None or view.get("kind", function.kind) != function.kind:
         return result_of(view)
+    # `result_of` decodes the JSON, and raises `TaskFailed` if the task has no result.
     value = result_of(view, function._parameters.result.shape)
     remarks: Remarks = []
     try:
@@ -96,7 +100,8 @@ def way_out(task: str) -> str:
 def _unsendable(attempt: Attempt, why: str) -> Fatal:
     """Return the error for a result or effects that cannot be sent.
 
-    It pauses a task with steps, so that an operator can correct the mistake, and fails any other task.
+    A task with stored steps gets a ``Mistake``, a subclass of ``Fatal`` that pauses the task so that an operator can
+    correct it. Any other task fails.
     """
     return Mistake(why) if state_of(attempt).steps.are_stored else Fatal(why)
 

@@ -4,8 +4,11 @@
 //! part by part. If the worker dies in between, the next attempt sends only the children that the step lacks. This
 //! upload is unrelated to the upload of files.
 //!
-//! The cluster keeps the children of a step as the members of a job. `active` is the step that is being run. Its
-//! `value_or_halt` unwraps a result, and does not return after an error, because the attempt ends there.
+//! The cluster keeps the children of a step as the members of a job. `complete` compares that job with this attempt's
+//! inputs to find the missing children, and `send` submits them in the parts that `next_part` builds.
+//!
+//! `active` is the step that is being run. `active.value_or_halt(result)` unwraps a result. After an error it never
+//! returns, because the attempt ends there.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -53,23 +56,27 @@ impl<'a, T> ChildUpload<'a, T> {
     /// Submits the children that the stored step lacks, and returns the step's record. `known` is the record that an
     /// earlier attempt has left, if there is one.
     pub(super) async fn complete(&mut self, active: &ActiveStep<'_>, known: Option<StepRecord>) -> StepRecord {
+        // Without a record or a job, no earlier attempt has sent a part.
         let Some(record) = known else { return self.send(active, 0).await };
         let Some(job) = &record.children else { return self.send(active, 0).await };
         if job.total != self.total {
             let difference = format!("{} children, and the code now gives {}", job.total, self.total);
+            // This pauses the task, because each attempt must give the step the same children.
             return other_children(active, &difference).await;
         }
         let sent = record.counts.map_or(0, |counts| counts.total());
         if is_finished(&record) || sent == job.total {
             return record;
         }
+
         // An earlier attempt has sent only some children, perhaps in another order. Send the inputs that match none of
         // them.
         let stored = StoredChildren::of(active.value_or_halt(stored::read(active.cx.client(), job, sent).await).await);
         let all = active.value_or_halt(self.encode_rest()).await;
-        // The positions of the inputs that already have a child.
+        // The positions of the inputs that already have a child. `places` pauses the task if a stored child matches no
+        // input.
         let submitted: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
-        self.unsent = (0..).zip(all).filter(|(place, _)| !submitted.contains(place)).map(|(_, task)| task).collect();
+        self.unsent = (0..).zip(all).filter(|(index, _)| !submitted.contains(index)).map(|(_, task)| task).collect();
         self.send(active, submitted.len() as u64).await
     }
 
@@ -81,8 +88,8 @@ impl<'a, T> ChildUpload<'a, T> {
 
     /// Sends the remaining children in parts, and returns the step's record. The cluster already has `sent` children.
     async fn send(&mut self, active: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
-        // In a replay, `former_job` has the children of the replayed task that this step continues. Ordering the new
-        // children, by sorting or to match those children, requires that all of them are encoded first.
+        // In a replay, `former_job` has the children that this step had in the replayed task. Sorting the new children,
+        // or matching them with the former ones, requires that all of them are encoded first.
         let former_job = active.former_job.get();
         if self.needs_sorting || former_job.is_some() {
             let rest = active.value_or_halt(self.encode_rest()).await;
@@ -91,12 +98,15 @@ impl<'a, T> ChildUpload<'a, T> {
         if self.needs_sorting {
             self.unsent.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
         }
+        // A new child continues a former child only at the same position. So `continuing` moves each new child to the
+        // position of the former child with the same input, and fills the gaps with the others.
         if let Some(job) = former_job {
             let members = active.value_or_halt(stored::read(active.cx.client(), job, job.total).await).await;
             let former = StoredChildren::of(members).inputs;
             let unsent = Vec::from(std::mem::take(&mut self.unsent));
             self.unsent = self.inputs.continuing(unsent, former.get(sent as usize..).unwrap_or_default()).into();
         }
+
         loop {
             let part = self.next_part(sent + 1, active.cx.span());
             let part = Box::new(active.value_or_halt(part).await);
@@ -113,6 +123,7 @@ impl<'a, T> ChildUpload<'a, T> {
         std::iter::from_fn(|| self.encode_next()).collect()
     }
 
+    /// Encodes the next child, and adds its input to `inputs`. Returns `None` after the last child.
     fn encode_next(&mut self) -> Option<Result<TaskDefinition, Error>> {
         Some(self.tasks.next()?.into_definition().inspect(|task| self.inputs.push(&task.spec)))
     }
@@ -134,6 +145,7 @@ impl<'a, T> ChildUpload<'a, T> {
     }
 }
 
+/// Converts a task into a member of a job, within the trace of `span` if there is one.
 fn traced_member(task: TaskDefinition, span: Option<&Span>) -> JobTask {
     member_of(match span {
         Some(span) => traced(task, span),

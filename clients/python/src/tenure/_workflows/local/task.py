@@ -5,9 +5,11 @@ Suppose that a unit test calls a task's function directly, and the function call
 builds on this for tests that need several attempts. All these tasks have the id ``t0``.
 
 ``LocalTask.run`` calls the function through ``_result``. The function's steps go to a ``Workflow``, as on a worker, but
-its store is an ``EagerStore``. That store keeps the steps in memory, and calls ``_run_child`` for each child. ``run``
-then runs the undo tasks and the hook if the function has failed, and last the *spawned* tasks, which the function has
-started without waiting for them.
+its store is an ``EagerStore``. That store keeps the steps in memory, and calls ``_run_child`` for each child. If the
+function has failed, ``run`` then runs the undo tasks and the hook.
+
+A *spawned* task is one that the function starts without waiting for it. An ``EagerStore`` runs it immediately, too.
+Only the subclass in ``attempts.py`` collects such tasks in ``_spawned``, which ``run`` runs last.
 
 A *description*, called ``new`` in the code, is the JSON object with which a task would be submitted. A *fake* is a
 function that a test has given in place of a child or an undo task.
@@ -64,7 +66,8 @@ class LocalTask:
     new: Mapping[str, Any]
     #: Runs the coroutine of an ``async`` function to its end.
     finish: Finish = finish_alone
-    #: True for the child or the undo task of a step.
+    #: True if another task has started this one, for example as the child or the undo task of a step. Only such a task
+    #: can be replaced by a fake.
     is_of_step: bool = False
     #: For an undo task: the record of the step that it undoes.
     undone: Record | None = None
@@ -77,7 +80,8 @@ class LocalTask:
             raise NeedsCluster(f"`{self.call.kind}` is only a name, and needs a cluster; {remedy}")
         self._retry_on = self._function.retry_on if self._function else None
         self._once_key = self.new.get("once_key") or uuid.uuid4().hex
-        # What the function has left behind, by name. A ``Described`` is a call with its description.
+        # The undo tasks, the steps and the spawned tasks that the function has left behind, by name. A ``Described`` is
+        # a call with its description.
         self._undos: Mapping[str, Described] = {}
         self._steps: Mapping[str, Record] = {}
         self._spawned: Mapping[str, Described] = {}
@@ -113,11 +117,13 @@ class LocalTask:
     def _result(self) -> Any:
         """Run the function in one attempt, and return its result. A suspension becomes :class:`Stuck`."""
         attempt = self._attempt(1)
+        # Give the attempt its function, its input and a store for its steps, as a worker would.
         state_of(attempt).assign(NO_HOST, Assignment(self._function, self._input(), undoes=self._undoes()))
         store = EagerStore(_run_child, attempt.effects, self.undone)
         state_of(attempt).steps.workflow = Workflow(attempt, store, self._retry_on, has_steps=False)
         self._undos, self._steps = store.undos, store.steps
         try:
+            # If a step has ended the attempt, ``Settling`` raises that exception, whatever the function does next.
             with Settling(attempt):
                 return self._enter(attempt)
         except Suspended as ending:
@@ -142,7 +148,7 @@ class LocalTask:
         return {"task": "t0", "step": self.undone["name"]} if self.undone else None
 
     def _enter(self, attempt: Attempt) -> Any:
-        """Call the function from its top."""
+        """Call the function with ``attempt`` as the current attempt, and wait for its result if it is ``async``."""
         context = copy_context()
         context.run(CURRENT.set, attempt)
         result = context.run(self._bind_arguments(attempt))
@@ -176,10 +182,10 @@ class LocalTask:
 
 
 class SingleStep(Workflow):
-    """One operation of a function that was called directly.
+    """The workflow for one operation, such as a step or a sleep, of a function that was called directly.
 
-    Direct calls share a stand-in for the attempt, which outlasts each call. So an error must not be recorded as the end
-    of that attempt.
+    A direct call has no attempt of its own. It uses a shared stand-in ``Attempt``, which outlasts the call. So an error
+    must not be recorded as the end of that attempt, as ``Workflow._end`` would do.
     """
 
     def __init__(self, attempt: Attempt) -> None:
@@ -187,6 +193,7 @@ class SingleStep(Workflow):
         super().__init__(attempt, store, None, has_steps=False)
 
     def _end(self, error: BaseException) -> None:
+        # Called with the error that leaves an operation. No later attempt can resume a suspended function.
         if isinstance(error, Suspended) and error is not self.operations.cancellation:
             raise _stuck_at(error) from None
 
