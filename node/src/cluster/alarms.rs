@@ -4,6 +4,10 @@
 //! Suppose that the disk of n2 is nearly full. n2 publishes that as a gossip tag, so any node can report it to an
 //! operator. A healthy node publishes no alarms. The disk usage travels the same way, because the same check measures
 //! it.
+//!
+//! `watch` and `watch_files` measure this node, `Alarms::tags` encodes the result, and other nodes decode it with
+//! `Alarms::from_tags`. An *output* is a file with a command's output. It is *needed* as long as the cluster keeps its
+//! task, and *sole* if only this node has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -80,9 +84,10 @@ impl Alarms {
         }
     }
 
-    /// Returns the tags that carry the alarms.
+    /// Returns the tags that carry the alarms. A value is a number, a word, two numbers joined by a dot, or a list of
+    /// such pairs. A flag is a tag with an empty value.
     pub(crate) fn tags(self) -> impl Iterator<Item = (String, String)> {
-        let all = [
+        let numbers = [
             (DISK, self.disk_percent.map(u32::from)),
             (CERTIFICATE, self.certificate_days.map(u32::from)),
             (DOWN, self.nodes_down.map(u32::from)),
@@ -96,7 +101,7 @@ impl Alarms {
         let lost = self.lost_outputs.map(|it| (LOST.to_owned(), format!("{}.{}", it.count, it.first.0)));
         let flags = [(ARCHIVE, self.is_archive_failing), (SCRATCH, self.lacks_scratch_space)];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| (tag.to_owned(), String::new()));
-        let numbers = all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())));
+        let numbers = numbers.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())));
         numbers.chain(unheard).chain(store).chain(self.symptoms.tags()).chain(space).chain(lost).chain(flags)
     }
 }
@@ -146,10 +151,11 @@ pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>
         alarms.send_if_modified(|known| {
             let before = (known.sole_outputs, known.lost_outputs, known.store, known.is_archive_failing);
             (known.sole_outputs, known.lost_outputs, known.store, known.is_archive_failing) = found;
-            std::mem::replace(&mut known.lacks_scratch_space, lacks_scratch_space) != lacks_scratch_space
-                || before != found
+            let lacked_scratch_space = std::mem::replace(&mut known.lacks_scratch_space, lacks_scratch_space);
+            lacked_scratch_space != lacks_scratch_space || before != found
         });
-        // A node may stop right after it has handed its files over, and its last alarm decides if it can be removed.
+        // The pause ends early when a leaving node has handed its files over to other nodes. It may stop right after
+        // that, and its last alarm decides if it can be removed.
         let _ = tokio::time::timeout(INTERVAL, files.handed_over()).await;
     }
 }
@@ -163,10 +169,11 @@ pub(crate) fn shown_sole_outputs(membership: &Membership) -> usize {
 /// happen before the node leaves, because members ignore new tags of a node that has left.
 /// `shown_before` is the number that the node had published earlier.
 pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, shown_before: usize) {
-    let shown = [shown_before, shown_sole_outputs(membership)];
+    let shown_now = shown_sole_outputs(membership);
     let has_others = membership.members().active().any(|it| it.node != membership.members().me.node);
     // No wait is needed if the tag had the final number both earlier and at this moment.
-    if has_others && shown != [files.sole_outputs(); 2] {
+    let is_already_known = |actual: usize| shown_before == actual && shown_now == actual;
+    if has_others && !is_already_known(files.sole_outputs()) {
         tokio::time::sleep(GOSSIP_SPREAD_TIME).await;
     }
 }
@@ -174,6 +181,7 @@ pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, 
 /// Returns the use of the disk of a directory, and the value for [`Alarms::disk_percent`].
 fn measure_disk(directory: &Path) -> Option<(DiskUse, Option<u8>)> {
     let disk = platform::conditions::measure_disk(directory).ok()?;
+    // The fields are from `statvfs`: all, free and available blocks of `f_frsize` bytes, and all and available inodes.
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
     let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
     // The disk is also short if it lacks the reserve for the log's next snapshot, or the space for further outputs.
@@ -202,7 +210,8 @@ fn certificate_days(keyring: &Keyring) -> Option<u8> {
 /// Returns the number of days within which a certificate is refused, if there are few. Times are Unix seconds.
 fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u8> {
     let is_refused = |days: &u8| is_refused_at(now + u64::from(*days) * 86_400);
-    // Each check verifies signatures, and two checks are enough for the common case.
+    // Each check verifies signatures, so the days are searched one by one only if the certificate is refused today or
+    // at the end of the notice period.
     [0, NOTICE_DAYS].into_iter().find(is_refused).and_then(|latest| (0..=latest).find(is_refused))
 }
 

@@ -1,22 +1,33 @@
-//! The state machine of the client.
+//! The state machine of the client: it sends the application's requests to the cluster, and retries them.
 //!
-//! Each call of the application becomes a [`PendingCall`]. A read is sent immediately. A write first waits in `queue`
-//! for a *place* in the client's session, that is, for a sequence number. Each step handles its input, then the calls
-//! whose time has come, and then opens, renews or closes the session as needed.
+//! Suppose that the application writes a key. That *call* becomes a [`PendingCall`], which has one of four phases:
 //!
-//! Two numbers identify a call. The application chooses one, which is the field `call` of inputs, events and
-//! `CallPurpose`. The client chooses the *request number* (`number`), also for the calls with which it opens and renews
-//! sessions. To *ask* is to send one *try* of a call to one node. The field `turn` numbers the tries of a call.
+//! * `Queued`: the write waits in `queue` for a sequence number in the client's session, which the code calls its
+//!   *place*. The cluster stores its response under that number, so a repeated write is not applied twice. A read
+//!   needs no place, and skips this phase.
+//! * `Asked`: the client has sent the request to one node (`ask`). Each sending is a *try*, and `turn` numbers them.
+//! * `Pausing`: the try has failed, for example because the node is not the master, and the next follows a backoff.
+//! * `Stranded`: there is no link to any node, so the call waits for one.
 //!
-//! The client has its *own* session, in which it numbers its writes. The cluster stores the response to each write, so
-//! that a repeated write is not applied twice. `first_incomplete` is the first sequence number that still lacks its
-//! response, and tells the cluster which stored responses it may forget. The client also renews the *kept* sessions,
-//! which the application has opened, for example for its locks.
+//! The call ends with an answer (`on_answer`) or at its deadline (`give_up`). A try that was sent and not refused is
+//! *in doubt*: it may have been applied, and an error must tell the application so.
+//!
+//! Start reading at `step`. The sections after it send calls, handle responses, track links and maintain sessions.
+//!
+//! # Numbers and sessions
+//!
+//! The application gives each call an id, which is the field `call` of inputs, events and `CallPurpose`. The client
+//! uses a *request number* (`number`) instead, because it also makes calls of its own, which open and renew sessions.
+//!
+//! The session that numbers the writes is the client's *own* session. `first_incomplete` is its first sequence number
+//! that still lacks a response, and tells the cluster which stored responses it may forget. The client also renews the
+//! *kept* sessions, which the application has opened, for example for its locks.
 //!
 //! # The choice of a node
 //!
-//! `target` prefers the replica of this process, then the leader, and then the other linked nodes in rotation. Three
-//! fields of a call make it skip a node:
+//! `target` prefers the replica of this process, then the leader, and then the other linked nodes in rotation. But
+//! suppose that the leader is frozen. The other nodes name it as the leader until they notice, and each try that goes
+//! there costs a timeout. So three fields of a call make `target` skip a node:
 //!
 //! * `avoid` applies to the next try only. It is the node that has just timed out (`on_time`), or has responded that it
 //!   is not the master (`retry`).
@@ -60,8 +71,8 @@ pub struct Client {
     next_number: u64,
     /// All calls by request number. They are boxed, because the map moves its values whenever one leaves.
     calls: BTreeMap<u64, Box<PendingCall>>,
-    /// The request number of each call of the application, by the number that the application gave the call.
-    numbers: BTreeMap<u64, u64>,
+    /// The request number of each call of the application, by the id that the application gave the call.
+    request_numbers: BTreeMap<u64, u64>,
     /// The time at which each call next needs attention, with its request number.
     wakes: BTreeSet<(Nanos, u64)>,
     session: ClientSession,
@@ -95,7 +106,7 @@ impl Client {
             leader: None,
             last_in_rotation: NodeId(0),
             calls: BTreeMap::new(),
-            numbers: BTreeMap::new(),
+            request_numbers: BTreeMap::new(),
             wakes: BTreeSet::new(),
             session: ClientSession::None,
             keepalive: KeepAlive::default(),
@@ -112,7 +123,7 @@ impl Client {
         match input {
             Input::Call { call, work, timeout } => self.on_call(now, call, work, timeout, effects),
             Input::Forget { call } => {
-                if let Some(&number) = self.numbers.get(&call) {
+                if let Some(&number) = self.request_numbers.get(&call) {
                     self.remove_call(number);
                 }
             }
@@ -142,7 +153,7 @@ impl Client {
     /// Returns the number of calls of the application that have no result yet.
     #[must_use]
     pub fn under_way(&self) -> usize {
-        self.numbers.len()
+        self.request_numbers.len()
     }
 
     // ---- calls ----
@@ -163,7 +174,7 @@ impl Client {
             CallWork::HandOver { to, epoch } => CallPurpose::HandOver { call, to, epoch },
         };
         let is_write = matches!(purpose, CallPurpose::Write { .. });
-        if self.calls.len() >= CALLS_MAX || self.numbers.contains_key(&call) {
+        if self.calls.len() >= CALLS_MAX || self.request_numbers.contains_key(&call) {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
             return;
         }
@@ -178,7 +189,7 @@ impl Client {
             return;
         }
         let number = self.begin(now, purpose, timeout);
-        self.numbers.insert(call, number);
+        self.request_numbers.insert(call, number);
         if is_write {
             self.queue(number);
         } else {
@@ -226,7 +237,8 @@ impl Client {
                 RequestBody::Write { session, seq, first_incomplete, operation: operation.clone() }
             }
         };
-        // The time after which this try counts as unanswered.
+
+        // Choose the time after which this try counts as unanswered.
         let timeout = match &call.purpose {
             CallPurpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => {
                 self.config.timeout.max(WATCH_TIMEOUT)
@@ -242,6 +254,8 @@ impl Client {
             _ if call.silent == Some(to) => self.config.timeout / 8,
             _ => self.config.timeout,
         };
+
+        // Send the try, and record it in the call.
         if to != self.config.node && Some(to) != self.leader {
             self.last_in_rotation = to;
         }
@@ -253,6 +267,8 @@ impl Client {
             call.avoid = None;
             call.may_ask_silent = false;
         });
+        // `waits_at` returns a node only for a query that waits there for a change, such as a watch. Such a query is
+        // quiet anyway, so only a probe can show that the node has failed.
         if to != self.config.node && self.calls[&number].waits_at().is_some() {
             self.probes.schedule(now + self.config.timeout);
         }
@@ -292,12 +308,15 @@ impl Client {
                 self.session = ClientSession::None;
                 continue;
             }
+            // A write that was refused as busy has finished its pause, and needs a new place.
             if self.put_off.remove(&number) {
                 self.queue(number);
                 continue;
             }
+            // Either a pause has ended, or a try has timed out. A timeout affects the choice of the next node.
             if let CallPhase::Asked(node, _) = call.phase {
                 if matches!(call.purpose, CallPurpose::Write { .. }) {
+                    // The cluster may be overloaded, so the limit on writes in flight must take this into account.
                     self.write_limit.on_silence();
                 }
                 let call = &self.calls[&number];
@@ -346,6 +365,7 @@ impl Client {
         let Some(call) = self.remove_call(number) else { return };
         // A write that has been in the queue all the time was delayed by earlier calls of this client.
         let was_queued = call.phase == CallPhase::Queued && matches!(self.session, ClientSession::Open(_));
+        // `last` is the reason why the last try failed.
         let last = if was_queued { Some(Denied::Busy) } else { call.last };
         let error = CallError::Deadline { maybe_applied: call.may_be_applied(), waited: call.timeout, leader, last };
         match call.purpose {
@@ -357,8 +377,9 @@ impl Client {
             }
             CallPurpose::Register => self.session = ClientSession::None,
             CallPurpose::Renew(sessions) => {
+                // Each session is either the own session or a kept one, so only one of the two calls has an effect.
                 for session in sessions {
-                    self.renew_next(session, now);
+                    self.schedule_own_renewal(session, now);
                     self.keepalive.renew_next(session, now);
                 }
             }
@@ -473,14 +494,16 @@ impl Client {
         let factor = if denied == Denied::Busy { 1 } else { self.crowd_factor };
         self.change(number, |call| {
             if denied != Denied::Unknown {
+                // This try was certainly not applied, so it is not in doubt.
                 call.refuse();
             }
             call.last = Some(denied);
+            let is_fourth_pause = call.has_paused_often();
             // If the nodes that respond are not the leader, the silent one may be by now.
-            call.may_ask_silent = denied == Denied::NotMaster && call.has_paused_often();
+            call.may_ask_silent = denied == Denied::NotMaster && is_fourth_pause;
             if let CallPhase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
-                let stays_local = has_local_replica && node == local && !has_leader && !call.has_paused_often();
+                let stays_local = has_local_replica && node == local && !has_leader && !is_fourth_pause;
                 call.avoid = (denied == Denied::NotMaster && !stays_local).then_some(node);
             }
             call.phase = CallPhase::Pausing(now + call.pause(number) * factor);
@@ -490,9 +513,12 @@ impl Client {
         }
     }
 
-    /// Lets a write that was certainly refused as busy give up its place in the session while it pauses. Otherwise it
-    /// would block the window for all later calls. At most [`PUT_OFF_MAX`] writes do so. Beyond that, a task submission
-    /// fails as busy; other writes keep their place, because the cluster may still accept them.
+    /// Lets a write that was certainly refused as busy give up its place in the session while it pauses. Sequence
+    /// numbers may run only `WINDOW` ahead of the oldest unanswered one, so a write that kept its place would soon
+    /// block all later writes.
+    ///
+    /// At most [`PUT_OFF_MAX`] writes are put off. Beyond that, a task submission fails as busy; other writes keep
+    /// their place, because the cluster may still accept them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
         let Some(PendingCall { purpose: CallPurpose::Write { operation, .. }, .. }) =
             self.calls.get(&number).map(Box::as_ref).filter(|call| call.tries_in_doubt() == 0)
@@ -526,7 +552,8 @@ impl Client {
         }
     }
 
-    /// Gives up all sessions without sending anything about them.
+    /// Gives up all sessions, because the nodes belong to another cluster than before. Nothing is sent about these
+    /// sessions, because that cluster gives their ids to other clients.
     fn on_cluster_replaced(&mut self, effects: &mut Effects) {
         for number in self.calls_in_phase(|_| true) {
             let call = &self.calls[&number];
@@ -553,6 +580,7 @@ impl Client {
     /// Takes the place in the session from a write that was certainly not done. It will get another number.
     fn give_up_place(&mut self, number: u64) {
         let Some(call) = self.calls.get_mut(&number) else { return };
+        // Reset the counts of sent and refused tries, so that none is in doubt.
         call.start_over();
         let CallPurpose::Write { place, .. } = &mut call.purpose else { return };
         if let (ClientSession::Open(open), Some((id, seq))) = (&mut self.session, place.take())
@@ -603,7 +631,7 @@ impl Client {
             ClientSession::Opening(_) => {}
             ClientSession::Open(_) => {
                 self.assign_places(now, effects);
-                self.renew(now, effects);
+                self.renew_own_session(now, effects);
                 self.close(effects);
             }
         }
@@ -621,6 +649,7 @@ impl Client {
                 self.end_write(number, Err(CallError::Busy), effects);
                 continue;
             }
+            // `take` returns the next sequence number, unless it is too far ahead of the oldest unanswered write.
             let Some(seq) = open.take() else { return };
             let id = open.id;
             self.queue.remove(&number);
@@ -646,7 +675,7 @@ impl Client {
     }
 
     /// Renews the client's own session if that is due. The response schedules the next renewal.
-    fn renew(&mut self, now: Nanos, effects: &mut Effects) {
+    fn renew_own_session(&mut self, now: Nanos, effects: &mut Effects) {
         let ClientSession::Open(open) = &mut self.session else { return };
         if open.renew_at > now {
             return;
@@ -680,7 +709,7 @@ impl Client {
         self.is_closing = false;
     }
 
-    /// Renews the sessions of the application, and reports those that have ended without a renewal.
+    /// Renews the kept sessions, and reports those that have ended without a renewal.
     fn renew_kept_sessions(&mut self, now: Nanos, effects: &mut Effects) {
         if now < self.keepalive.next_wake() {
             return;
@@ -690,6 +719,7 @@ impl Client {
         }
         loop {
             let sessions = self.keepalive.take_due(now);
+            // The shortest TTL is the timeout of the renewal. There is none when no further session is due.
             let Some(timeout) = self.keepalive.shortest(&sessions) else { return };
             self.ask_to_renew(now, sessions, timeout, effects);
         }
@@ -711,14 +741,14 @@ impl Client {
                     self.end_kept_session(session, SessionLoss::Gone, effects);
                 }
                 Answer::Renewed { .. } => {
-                    self.renew_next(session, now + self.config.ttl / 3);
+                    self.schedule_own_renewal(session, now + self.config.ttl / 3);
                     if let Some(until) = self.keepalive.renewed(session, lease_start) {
                         effects.publish.push(Event::Kept { session, until });
                     }
                 }
                 // This is not a valid response to a renewal. The next try may get one.
                 _ => {
-                    self.renew_next(session, now + self.config.timeout);
+                    self.schedule_own_renewal(session, now + self.config.timeout);
                     self.keepalive.renew_next(session, now + self.config.timeout);
                 }
             }
@@ -733,7 +763,7 @@ impl Client {
     }
 
     /// Schedules the next renewal of the client's own session, if it has this id.
-    fn renew_next(&mut self, session: SessionId, at: Nanos) {
+    fn schedule_own_renewal(&mut self, session: SessionId, at: Nanos) {
         if let ClientSession::Open(open) = &mut self.session
             && open.id == session
         {
@@ -782,7 +812,7 @@ impl Client {
         self.put_off.remove(&number);
         match &call.purpose {
             CallPurpose::Write { call, place, .. } => {
-                self.numbers.remove(call);
+                self.request_numbers.remove(call);
                 if let (ClientSession::Open(open), &Some((id, seq))) = (&mut self.session, place)
                     && open.id == id
                 {
@@ -792,7 +822,7 @@ impl Client {
             CallPurpose::Read { call, .. }
             | CallPurpose::RenewOnce { call, .. }
             | CallPurpose::HandOver { call, .. } => {
-                self.numbers.remove(call);
+                self.request_numbers.remove(call);
             }
             CallPurpose::Register | CallPurpose::Renew(_) => {}
         }

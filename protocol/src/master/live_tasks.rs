@@ -1,26 +1,34 @@
-//! All unfinished tasks, with their stages: waiting, ready, reserved for a worker (the grant is in flight), or granted.
+//! The master's index of all unfinished tasks, from which it chooses when it assigns work to workers.
 //!
-//! The master chooses from these tasks when it assigns work. A *waiting* task here is one whose time has not come, for
-//! example during a retry delay, and a *ready* task only needs a worker. A *fresh* task has had no attempt yet.
+//! Follow a task whose first attempt fails:
 //!
-//! Most tasks may be fresh. These tasks stay in the queues of the replicated state, of which this module has a copy.
-//! The copy shares its memory with the original, so replacing it after each entry costs nothing.
+//! 1. The task is submitted. Until its first attempt, it is *fresh*. There may be very many fresh tasks, so they stay
+//!    in the queues of the replicated state. The field `fresh` is a copy of these queues that shares their memory, so
+//!    replacing it after each entry costs nothing.
+//! 2. The master *places* the task: it chooses a worker, and proposes a grant (`reserve`). The task stays in `fresh`
+//!    until that entry is applied, so `taken` notes that it must not be placed again.
+//! 3. The grant is applied (`grant`). From here on, the task is in `attempted`, where it has a `LiveStage`.
+//! 4. The attempt fails (`queue`). The task is `Waiting` during its retry delay, and then `Ready` (`wake`), which means
+//!    that it only needs a worker. Its next grant makes it `Reserved`, and then `Granted`.
+//! 5. The task finishes (`remove`).
 //!
-//! A new master reads the pending tasks that have had an attempt in batches. So it can start to work immediately,
-//! however many there are.
+//! A new master finds pending tasks that had an attempt under its predecessors. It keeps them in `unread`, and adds
+//! them in batches (`read`), so that it can start to work immediately, however many there are.
 //!
-//! A *task class* is a set of ready tasks with equal requirements that avoid the same workers. A *suspect* is a task
-//! under which so many workers have died that it may be the cause. A *placement* is one pass that assigns ready tasks
-//! to workers.
+//! # Retries avoid workers
 //!
-//! A task's *failure history* lists the workers at which its attempts have failed, and its `Avoidance` says how
-//! strictly it avoids them: not at all (`Off`), if another worker is free (`Preferred`), or until a certain time
-//! (`Required`). A suspect is `Isolated`: until a certain time, it waits for a worker on which nothing else begins.
+//! A task's *failure history* lists the workers at which its attempts have failed. Its `Avoidance` says how strictly it
+//! avoids them: not at all (`Off`), if another worker is free (`Preferred`), or until a certain time (`Required`). A
+//! *suspect* is a task under which so many workers have died that it may be the cause. While it is `Isolated`, it waits
+//! for a worker on which nothing else begins.
+//!
+//! Ready tasks that have equal requirements and avoid the same workers form a *task class*, so that the master need not
+//! search a worker for each task separately. A *placement* is one pass that assigns ready tasks to workers.
 //!
 //! # Invariants
 //!
-//! * A task is in `items` from its first grant until it finishes. Before that, it is in `fresh`. If an earlier master
-//!   granted it, it may be in `unread` first.
+//! * A task is in `attempted` from its first grant until it finishes. Before that, it is in `fresh`. If an earlier
+//!   master granted it, it may be in `unread` first.
 //! * `ready` contains exactly the ready tasks, by task class. `waiting` contains exactly the waiting tasks.
 //! * Tasks of one class are taken by priority, then by age.
 //! * At most [`TASK_CLASSES_MAX`] classes differ only in the failure history of their tasks, so a placement never
@@ -50,9 +58,10 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LiveTasks {
     /// The tasks that have had an attempt.
-    items: BTreeMap<TaskId, Box<AttemptedTask>>,
+    attempted: BTreeMap<TaskId, Box<AttemptedTask>>,
+    /// The ready tasks of `attempted` by class, each class in the order in which its tasks are placed.
     ready: BTreeMap<TaskClass, BTreeSet<TaskRank>>,
-    /// The task classes of the ready hooks.
+    /// The classes in `ready` whose tasks are failure hooks.
     hooks: BTreeSet<TaskClass>,
     /// The tasks that must not be placed before a certain time, by that time.
     waiting: BTreeSet<(ClusterTime, TaskId)>,
@@ -68,7 +77,7 @@ pub(super) struct LiveTasks {
     unread: ReturnedTasks,
     /// The time for which a task waits after the loss of an attempt.
     pub(super) loss_pause: Duration,
-    /// The members of jobs whose grant or result is proposed.
+    /// The tasks of jobs whose grant or result is proposed, but not applied yet. `job_room` takes them into account.
     pub(super) members: MembersInFlight,
     /// True if a task with resources has ever been in `ready`. This flag and the next two are never cleared. While they
     /// are false, the work for these features can be skipped.
@@ -142,7 +151,7 @@ impl LiveTasks {
 
     /// Returns true if a ready task may be granted before its worker has a free slot. Only a first attempt may.
     pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
-        let is_first_attempt = !self.items.contains_key(&id);
+        let is_first_attempt = !self.attempted.contains_key(&id);
         shortcuts::may_prefetch(id, is_first_attempt, &self.fresh)
     }
 
@@ -166,25 +175,25 @@ impl LiveTasks {
         if !self.has_time_limits() {
             return None;
         }
-        match self.items.get(&id) {
+        match self.attempted.get(&id) {
             Some(item) => requirements.time_limit(&item.task.spec),
             None => self.fresh.queue(requirements)?.time_limit((Reverse(priority), id)),
         }
     }
 
-    /// Returns true if a task is still ready, and its kind is not paused.
+    /// Returns true if a task is still ready, is not blocked (see `blocked`), and its task type is not paused.
     pub(super) fn is_ready(&self, task: &WaitingTask) -> bool {
         self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
-    /// Returns true if resources may be set aside for a task: it is ready, or it lacks its permits only because no
-    /// worker can run it at present.
+    /// Returns true if resources may be set aside for a task: it is ready, or it is blocked (see `blocked`).
     pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
         (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
+    /// Returns true if a task is in `ready`, or in a queue of `fresh`. The queues are keyed by priority and id.
     fn is_queued(&self, &WaitingTask { id, priority, ref requirements }: &WaitingTask) -> bool {
-        match self.items.get(&id) {
+        match self.attempted.get(&id) {
             Some(item) => matches!(item.stage, LiveStage::Ready(_)),
             None => self.fresh.queue(requirements).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
         }
@@ -212,6 +221,7 @@ impl LiveTasks {
 
     /// Returns true if a job has a concurrency limit, or has been stopped.
     pub(super) fn is_limited(&self, job: JobId) -> bool {
+        // `room_of` is the number of further tasks that the job may start, and `i64::MAX` stands for no limit.
         self.fresh.room_of(job) < i64::MAX
     }
 
@@ -249,10 +259,11 @@ impl LiveTasks {
             self.suspects.insert(id);
         }
         if let Some(grant) = task.assigned {
-            self.items
+            self.attempted
                 .insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Earlier) }));
         } else {
-            self.items.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Ready(Avoidance::Off) }));
+            // This stage is a placeholder, which `queue` replaces.
+            self.attempted.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Ready(Avoidance::Off) }));
             self.queue(id, not_before, now);
         }
     }
@@ -263,12 +274,12 @@ impl LiveTasks {
         self.make_placeable(id);
         self.unqueue(id);
         self.suspects.remove(&id);
-        self.items.remove(&id);
+        self.attempted.remove(&id);
     }
 
     /// Records that a grant to this node is in flight.
     pub(super) fn reserve(&mut self, id: TaskId, node: NodeId) {
-        if self.items.contains_key(&id) {
+        if self.attempted.contains_key(&id) {
             self.move_to(id, LiveStage::Reserved(node));
         } else {
             self.taken.insert(id, UnplaceableReason::For(node));
@@ -277,7 +288,7 @@ impl LiveTasks {
 
     /// Returns the node to which a grant of this task is in flight.
     pub(super) fn reserved_for(&self, id: TaskId) -> Option<NodeId> {
-        match (self.items.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
+        match (self.attempted.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
             (Some(LiveStage::Reserved(node)), _) | (None, Some(UnplaceableReason::For(node))) => Some(node),
             _ => None,
         }
@@ -285,9 +296,10 @@ impl LiveTasks {
 
     /// Makes a task ready again after its grant in flight was cancelled, but not before this time.
     pub(super) fn put_back(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
-        if self.items.contains_key(&id) {
+        if self.attempted.contains_key(&id) {
             return self.queue(id, not_before, now);
         }
+        // A fresh task has never left its queue, so only its mark in `taken` changes.
         self.make_placeable(id);
         if not_before > now {
             self.taken.insert(id, UnplaceableReason::Until(not_before));
@@ -301,7 +313,8 @@ impl LiveTasks {
         self.unread.forget(id);
         self.make_placeable(id);
         self.unqueue(id);
-        self.items.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Never) }));
+        self.attempted
+            .insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Never) }));
     }
 
     /// Removes the reason why a task without an attempt must not be placed.
@@ -314,21 +327,21 @@ impl LiveTasks {
     /// Records what the worker can know of a grant.
     pub(super) fn set_dispatch(&mut self, id: TaskId, dispatch: DispatchState) {
         if let Some(AttemptedTask { stage: LiveStage::Granted(_, known), .. }) =
-            self.items.get_mut(&id).map(Box::as_mut)
+            self.attempted.get_mut(&id).map(Box::as_mut)
         {
             *known = dispatch;
         }
     }
 
-    /// Makes a task pending, but not before this time, nor during the pause after a loss (D27 in
-    /// `docs/internals/rules.md`).
+    /// Makes a task of `attempted` ready, or lets it wait until `not_before`. If its last attempt was lost, it also
+    /// waits until `loss_pause` has passed since that loss (D27 in `docs/internals/rules.md`).
     pub(super) fn queue(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
         self.unqueue(id);
-        let Some(item) = self.items.get_mut(&id) else { return };
+        let Some(item) = self.attempted.get_mut(&id) else { return };
         let lost_at = item.task.failure_history.as_ref().and_then(|failure_history| failure_history.lost_at);
         let not_before = lost_at.map_or(not_before, |lost_at| not_before.max(lost_at + self.loss_pause));
         item.task.not_before = not_before;
-        // The next grant brings the input again. Until then, only the record needs it.
+        // Drop this copy of the input. The task's record in the replicated state has it, and the next grant brings it.
         if !item.task.spec.payload.is_empty() {
             Arc::make_mut(&mut item.task.spec).payload = Bytes::new();
         }
@@ -337,6 +350,8 @@ impl LiveTasks {
             self.waiting.insert((not_before, id));
             return;
         }
+
+        // The task is ready. Find its class.
         let mut avoidance = Avoidance::of(item.task.failure_history.as_deref(), not_before, now);
         let mut class = TaskClass::of(&item.task, avoidance);
         // With too many classes, the task gets no new class for its failure history, and avoids no worker.
@@ -344,6 +359,8 @@ impl LiveTasks {
             avoidance = Avoidance::Off;
             class = TaskClass::of(&item.task, avoidance);
         }
+
+        // Enter the task into the indexes of ready tasks.
         if let Avoidance::Required(until) | Avoidance::Isolated(until) = avoidance {
             self.avoidance_ends.insert((until, id));
         }
@@ -351,6 +368,7 @@ impl LiveTasks {
         self.had_resources |= !class.requirements.resources.is_empty();
         self.had_time_limits |= class.requirements.time_limit(&item.task.spec).is_some();
         self.had_tenants |= class.requirements.has_share();
+        // A failure hook is recognised by a special nesting depth.
         if class.requirements.depth == Depth::HOOK {
             self.hooks.insert(class.clone());
         }
@@ -359,11 +377,12 @@ impl LiveTasks {
 
     /// Applies the new priority of a task that has had an attempt. Its stage does not change.
     pub(super) fn follow_priority(&mut self, task: LiveTask, faults: &mut Faults, now: ClusterTime) {
+        // A task that was still unread is added here, with its new priority, as `read` would add it.
         if self.unread.forget(task.id) {
             faults.recall(&task, now);
             return self.insert(task, now);
         }
-        let Some(item) = self.items.get_mut(&task.id) else { return };
+        let Some(item) = self.attempted.get_mut(&task.id) else { return };
         if let LiveStage::Ready(avoidance) = item.stage
             && let Some(ranks) = self.ready.get_mut(&TaskClass::of(&item.task, avoidance))
         {
@@ -386,7 +405,8 @@ impl LiveTasks {
         let Some(since) = ready.map(|item| item.task.not_before) else {
             return self.note_failure_history(task.id, task.failure_history);
         };
-        // The task class of a ready task depends on its failure history.
+        // The class of a ready task depends on its failure history. So the task leaves its old class before the history
+        // changes, and is then queued again, with the time since which it has been ready.
         self.move_to(task.id, LiveStage::Waiting(since));
         self.note_failure_history(task.id, task.failure_history);
         self.queue(task.id, since, now);
@@ -394,7 +414,7 @@ impl LiveTasks {
 
     /// Records the failure history of a task that is not ready.
     pub(super) fn note_failure_history(&mut self, id: TaskId, failure_history: Option<Box<FailureHistory>>) {
-        if let Some(item) = self.items.get_mut(&id).filter(|item| !matches!(item.stage, LiveStage::Ready(_))) {
+        if let Some(item) = self.attempted.get_mut(&id).filter(|item| !matches!(item.stage, LiveStage::Ready(_))) {
             if failure_history.as_deref().is_some_and(is_suspect) {
                 self.suspects.insert(id);
             } else {
@@ -416,13 +436,15 @@ impl LiveTasks {
         while let Some(&(time, id)) = self.waiting.first()
             && time <= now
         {
+            // This removes the entry from `waiting`, because its time has come.
             self.put_back(id, time, now);
             has_woken = true;
         }
         while let Some(&(until, id)) = self.avoidance_ends.first()
             && until <= now
         {
-            let since = self.items.get(&id).map_or(until, |item| item.task.not_before);
+            // Queueing the task again computes its avoidance anew, which is weaker after the time that it has waited.
+            let since = self.attempted.get(&id).map_or(until, |item| item.task.not_before);
             self.queue(id, since, now);
             has_woken = true;
         }
@@ -438,7 +460,7 @@ impl LiveTasks {
 
     /// Returns a task, if it has had an attempt and has not ended.
     pub(super) fn item(&self, id: TaskId) -> Option<&AttemptedTask> {
-        self.items.get(&id).map(Box::as_ref)
+        self.attempted.get(&id).map(Box::as_ref)
     }
 
     /// Returns the task class that a pending task has, or will have when it becomes ready.
@@ -478,7 +500,7 @@ impl LiveTasks {
 
     /// Returns the time at which a waiting task becomes ready, if it has one.
     pub(super) fn due_at(&self, id: TaskId) -> Option<ClusterTime> {
-        match (self.items.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
+        match (self.attempted.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
             (Some(LiveStage::Waiting(time)), _) | (None, Some(UnplaceableReason::Until(time)))
                 if time != ClusterTime::NEVER =>
             {
@@ -498,14 +520,14 @@ impl LiveTasks {
 
     fn move_to(&mut self, id: TaskId, stage: LiveStage) {
         self.unqueue(id);
-        if let Some(item) = self.items.get_mut(&id) {
+        if let Some(item) = self.attempted.get_mut(&id) {
             item.stage = stage;
         }
     }
 
     /// Removes a task from the index of its present stage. The caller then gives it another stage, or removes it.
     fn unqueue(&mut self, id: TaskId) {
-        let Some(item) = self.items.get(&id) else { return };
+        let Some(item) = self.attempted.get(&id) else { return };
         match item.stage {
             LiveStage::Waiting(time) => {
                 self.waiting.remove(&(time, id));

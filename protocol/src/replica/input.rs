@@ -2,6 +2,10 @@
 //!
 //! The *replica* is the state machine that runs consensus and applies the log on one node. An *image* is the encoded
 //! state, as in a snapshot. A node *without a place in the log* is neither a voter nor a learner.
+//!
+//! Inputs come from other replicas, from clients, from this node's store, links and gossip, and from the *master*, the
+//! state machine beside the leader's replica that assigns tasks. The master's decisions carry their epoch, so that the
+//! replica can drop them if that epoch has ended. Labels such as F7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -52,7 +56,8 @@ pub enum Input {
     },
     /// The store has finished work on an image.
     ImageDone(image::ImageWorkDone),
-    /// An [`Errand`](super::Errand) has applied a heavy entry.
+    /// A heavy entry has been applied on a separate thread, as the replica requested with an
+    /// [`Errand`](super::Errand).
     Applied(Box<AppliedEntry>),
     /// The node at an address of the join list is known. It may be this node.
     Resolved {
@@ -107,27 +112,27 @@ pub enum Input {
     /// This node is about to stop. From here on, it starts an election only if the cluster has had no leader for long,
     /// and it is no transfer target. It keeps a leadership that it has until it is told to transfer it.
     Leave,
-    /// The master of this epoch has stopped, as requested.
+    /// The master of this epoch has stopped, as the replica has requested before a leadership transfer.
     Surrendered {
         /// Its epoch.
         epoch: Epoch,
     },
-    /// The master's response to [`crate::master::Input::Submitting`]: grants for the submitted tasks. They follow the
-    /// submissions in the log.
+    /// The master's grants for tasks that are being submitted. The replica has announced these tasks with
+    /// [`crate::master::Input::Submitting`], so that the grants can follow the submissions in the same entry.
     Placed {
         /// The epoch in which they were decided (F7).
         epoch: Epoch,
         /// The grants. There are none if no worker has a free slot.
         commands: Vec<Command>,
     },
-    /// The master's response to [`crate::master::Input::Explain`].
+    /// The master's response to [`crate::master::Input::Explain`], with which a client asks why tasks wait.
     Explained {
         /// The number of the request.
         context: u64,
         /// The reasons. `None` if this node is not master.
         waits: Option<Vec<TaskWait>>,
     },
-    /// All batches up to this one are durable.
+    /// The store has made all batches of writes up to this one durable.
     Persisted {
         /// The number of the batch.
         seq: u64,
@@ -229,8 +234,8 @@ pub struct Status {
     pub is_seated: bool,
     /// True if this process has once held everything that the leader had committed.
     pub has_caught_up: bool,
-    /// A committed entry of which this node has heard and which its log lacks. Until it has this entry, the node votes
-    /// only for logs that can hold it (E10).
+    /// The index of a committed entry that a leader has named, but that this node's log lacks. Until it has this entry,
+    /// the node votes for no candidate whose log ends before it (E10).
     pub lacks: Option<u64>,
     /// The version of the cluster, as far as this node has applied the log.
     pub version: Version,

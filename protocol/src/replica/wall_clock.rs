@@ -5,8 +5,9 @@
 //! schedule is due, for example at midnight, the leader proposes a list of the due times, and applying that list
 //! submits the tasks.
 //!
-//! The leader also *reviews* the schedules once per second, a limited number at a time. It looks for those whose next
-//! date lies too far ahead, as happens after a wall clock was wrong.
+//! Suppose that a leader's clock was a year ahead. The next date of a daily schedule then lies a year in the future,
+//! and the schedule would not run after the clock is corrected. So the leader also *reviews* the schedules once per
+//! second, a limited number at a time, and proposes to move such dates back.
 //!
 //! `Nanos` values, such as `now`, are readings of the node's monotonic clock, and are not dates. `self.mastering` is
 //! set while this node is the master.
@@ -36,9 +37,10 @@ pub(super) struct WallClock {
     last_dated_epoch: Epoch,
     /// No list is proposed before this time, because one is in flight.
     busy_until: Nanos,
-    /// The time of the next review of schedules whose next date is wrong, and the last schedule that the previous
-    /// review has checked.
-    review: (Nanos, Option<Arc<str>>),
+    /// The time of the next review.
+    review_at: Nanos,
+    /// The name of the last schedule that the previous review has checked. The next review continues after it.
+    last_reviewed: Option<Arc<str>>,
     /// The time at which the next date is due.
     wake_at: Nanos,
 }
@@ -56,8 +58,15 @@ impl WallClock {
 
 impl Default for WallClock {
     fn default() -> Self {
-        let (cron, review) = (CronFunction(|_, _, _| None), (Nanos(0), None));
-        Self { date: None, cron, last_dated_epoch: Epoch(0), busy_until: Nanos(0), review, wake_at: Nanos::NEVER }
+        Self {
+            date: None,
+            cron: CronFunction(|_, _, _| None),
+            last_dated_epoch: Epoch(0),
+            busy_until: Nanos(0),
+            review_at: Nanos(0),
+            last_reviewed: None,
+            wake_at: Nanos::NEVER,
+        }
     }
 }
 
@@ -74,7 +83,7 @@ impl Replica {
         self.wall_clock.date = Some(date);
     }
 
-    /// Returns the date for the next entry, if the cluster has dates.
+    /// Returns the date for the next entry, if the cluster version has dates.
     pub(super) fn entry_date(&self) -> Option<UnixTime> {
         self.wall_clock.date.filter(|_| self.state.version() >= Version::V4)
     }
@@ -97,17 +106,20 @@ impl Replica {
         self.wall_clock.wake_at = Nanos::NEVER;
         let Some(date) = self.entry_date().filter(|_| self.mastering.is_some()) else { return };
         let (CronFunction(cron), clock) = (self.wall_clock.cron, &mut self.wall_clock);
+
+        // Unless a list is in flight, propose one with the due dates and the corrections of a review.
         if now >= clock.busy_until {
             let mut due = Vec::new();
             if self.state.next_date().is_some_and(|next| next <= date) {
                 due = self.state.due_dates(date, cron);
             }
-            if now >= clock.review.0 {
+            if now >= clock.review_at {
                 // `ahead` has the proposals that move schedules back, and `last` is the last schedule that was checked.
-                let (ahead, last) = self.state.dates_ahead(clock.review.1.as_deref(), date, cron);
+                let (ahead, last) = self.state.dates_ahead(clock.last_reviewed.as_deref(), date, cron);
                 // A wrong clock affects all schedules. So if this review has found any, the next one follows
                 // immediately.
-                clock.review = (if ahead.is_empty() { now + REVIEW_EVERY } else { now }, last);
+                clock.review_at = if ahead.is_empty() { now + REVIEW_EVERY } else { now };
+                clock.last_reviewed = last;
                 due.extend(ahead);
             }
             if !due.is_empty() {
@@ -116,6 +128,8 @@ impl Replica {
                 let _ = self.batch.push(Command::Ticks(due), None, self.state.version());
             }
         }
+
+        // Wake up when the earliest date of any schedule is due.
         if let Some(next) = self.state.next_date() {
             // Heartbeats wake a leader more often anyway, so this limit only prevents an overflow.
             let wait = Duration::from_millis(next.0.saturating_sub(date.0)).min(REVIEW_EVERY);

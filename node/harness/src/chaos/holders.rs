@@ -1,5 +1,9 @@
 //! Finds the processes that hold leaderships, locks and shards, so that faults can be aimed at them. Most bugs of a
 //! coordinated service appear only if a fault hits such a holder.
+//!
+//! `grants` asks the cluster, which knows a holder by a node id or a process id. The test cluster then converts each
+//! `Grant` into a `Holder`, which has the index of the node that a fault can hit. A *role* is something that only one
+//! process has at a time, such as a leadership. Its fencing token identifies it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +29,7 @@ pub struct Grant {
 /// The holder of a [`Grant`] in a test cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Its node, if that is known.
+    /// The index of its node, if that is known.
     pub node: Option<usize>,
     /// The fencing token of a lock, a leadership or a singleton. `None` for a shard, of which every node has many.
     pub role: Option<Fence>,
@@ -40,11 +44,14 @@ pub struct Holder {
 /// See [`Error`].
 pub async fn grants(client: &Client) -> Result<Vec<Grant>, Error> {
     let sessions = client.sessions(SessionId(0), SESSIONS_MAX).await?;
-    let sessions = BTreeMap::from_iter(sessions.iter().map(|it| (it.id, (it.about.host.map(|at| at.node), it.ttl))));
+    let host_and_ttl =
+        BTreeMap::from_iter(sessions.iter().map(|it| (it.id, (it.about.host.map(|at| at.node), it.ttl))));
     let grant = |session: SessionId, value: &[u8], role| {
-        let (host, ttl) = sessions.get(&session).copied().unwrap_or_default();
+        let (host, ttl) = host_and_ttl.get(&session).copied().unwrap_or_default();
         Grant { host, pid: pid_in(value), role, ttl }
     };
+
+    // Leaderships and locks. The list has only a summary of each primitive, so its holders need another read.
     let (rights, mut grants) = (client.rights(None, LISTED_MAX).await?, Vec::new());
     for kind in [RightKind::Election, RightKind::Lock] {
         for line in rights.iter().filter(|line| line.right.kind == kind).take(READ_MAX) {
@@ -53,6 +60,9 @@ pub async fn grants(client: &Client) -> Result<Vec<Grant>, Error> {
             grants.extend(view.holders.iter().map(|holder| grant(holder.session, &holder.value, Some(holder.fence))));
         }
     }
+
+    // The members of sets of shards, with one grant for each member that holds any shard. A singleton is also stored as
+    // such a set. An older cluster does not know the query, and counts as having no sets.
     for purpose in [SetPurpose::Singleton, SetPurpose::Application, SetPurpose::Actors] {
         let list = Query::Shards(ShardQuery::Sets(SetRange::new(purpose, "", READ_MAX as u32)));
         for line in client.read_if_known::<Vec<SetLine>>(list).await?.unwrap_or_default() {

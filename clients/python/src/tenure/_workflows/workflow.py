@@ -1,17 +1,30 @@
 """The implementation of ``step``, ``sleep``, ``signal``, ``call`` and the other operations of one attempt.
 
-The store, which is the cluster or the memory of a test, keeps a *record* with the state and the outcome of each step.
-Each operation looks for its record, does the work that is still missing, and returns the stored outcome.
+Suppose that a task function calls ``step("charge", …)``, and then sleeps for a day. The first attempt runs the code of
+the step, stores its value, and ends at the sleep by raising ``Suspended``. A day later, the next attempt runs the
+function from the top, and this time both calls return their stored outcomes.
 
-Each is written once, as a coroutine, for both blocking and ``async`` functions. Without ``is_async`` it blocks instead
-of yielding, and needs no event loop. ``operation.request`` makes a blocking call in the way that suits the function.
+So every operation has the same shape, and ``sleep`` is the shortest example to read first:
 
-Each runs inside the context manager ``Operation``, which has two effects:
+1. It looks for the *record* of its step, a JSON object with the state and the outcome (``_stored_record``). The *store*
+   keeps the records. It is the cluster, or the memory of a test.
+2. If work is missing, it waits until new work may begin (``_begin_work``), does it, and stores the result.
+3. It returns the stored outcome, for which it may have to wait (``_wait_until_ready``).
+
+Each operation is written once, as a coroutine, for both blocking and ``async`` functions. Without ``is_async`` it never
+yields, and needs no event loop. ``operation.request`` makes a blocking call: directly, or else in a thread.
+
+Each operation runs inside the context manager ``Operation``, which has two effects:
 
 * An ``async`` function must take the same path in every attempt. So the end of the block waits until the outcomes of
   all steps that ended earlier have been returned. ``operation.ordered_by`` names the step whose end counts for this.
+  Likewise, new work waits in ``operation.pass_gate`` until the stored outcomes have been returned.
 * Any exception other than a step's stored failure, such as ``Suspended``, becomes the *ending* of the attempt. The
   worker reports the ending even if the function catches the exception.
+
+A *race* is a wait for the first of several operations, as in ``asyncio.wait``. Its *losers* are the operations that the
+function then cancels or leaves behind. A ``Mistake`` is a wrong use of this API. It can *pause* the task instead of
+failing it, so that corrected code or an operator can continue the task.
 """
 
 from __future__ import annotations
@@ -68,10 +81,12 @@ class Workflow:
         self._store = store
         self._retry_on = retry_on
         self._records = Records(attempt, store)
+        #: The state that the open operations share. Its ``names`` are the steps that this attempt has reached.
         self.operations = Operations(attempt, store, self._records, self._end)
         #: The waits for signals that the function has stopped awaiting. They must be withdrawn from the cluster, or
         #: they would take signals that later waits expect.
         self._abandoned = AbandonedWaits(self.operations, store, self._records)
+        #: Pauses the task if changed code skips a wait that has received a signal, because that signal would be lost.
         self._dropped_signals = DroppedSignals(self._records, self.operations.names)
         self._watcher = Watcher(self.operations, self._records, self._abandoned)
         #: The children from :meth:`start` that no operation has waited for.
@@ -92,12 +107,15 @@ class Workflow:
         next try. ``options`` are the arguments of ``with_options``.
         """
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
+            # "run" is the kind of a step that has code. `run` is the latest try of this attempt.
             record, run = await self._stored_record(operation, "run"), None
             while record is None or not has_ended(record):
                 is_in_backoff = record and record.get("is_resting")
                 if is_in_backoff:
                     record = await self._wait_until_ready(operation, name)
                     continue
+
+                # Prepare the try. `tries` is the step's own retry policy, if it has one.
                 code = partial(function, *args, **kwargs)
                 tries = Tries(**{"retry_on": self._retry_on, **options}) if options else None
                 # The options are checked only before the first try of this attempt.
@@ -106,14 +124,18 @@ class Workflow:
                 else:
                     operation.raise_if_must_end()
                 await self._begin_work(operation)
-                if (record := await self._prepare_code(operation, record, undo)) and has_ended(record):
+                record = await self._prepare_code(operation, record, undo)
+                if record and has_ended(record):  # The store has responded with an outcome.
                     break
+
+                # Run the code. Its value or its error is stored, unless the error ends the attempt.
                 run = await self._run(operation, code, tries)
                 if run.error is not None and self._state.pauses_at_mistakes and is_wrong_call(code, run.error):
                     raise Mistake(f"the code of the step `{name}` does not take its arguments: {run.error}")
                 if run.error is not None and self._ends_attempt(run.error, tries):
                     raise run.error
-                record = await self._record_try(operation, run, tries, (record or {}).get("tries", 0) + 1)
+                failed_tries = (record or {}).get("tries", 0)
+                record = await self._record_try(operation, run, tries, failed_tries + 1)
             value = _step_value(record, function, operation.raised)
         # `written` has the hashes of the keys that the step's effects have changed.
         self._drop_effects(record.get("written", ()))
@@ -122,8 +144,9 @@ class Workflow:
     async def patched(self, name: str, *, is_async: bool = False) -> bool:
         """Return true if the task takes the new code behind this name. The first answer is stored as a step.
 
-        The answer is false if earlier attempts have reached steps that this one has not: they have then passed this
-        point with the old code.
+        A deployment adds ``if patched("v2"): … else: …``, so that tasks in progress keep the old code. The answer is
+        false if earlier attempts have reached steps that this one has not: they have then passed this point with the
+        old code.
         """
         is_new = name not in self._patches
         self._patches.add(name)
@@ -137,8 +160,10 @@ class Workflow:
                 await operation.pass_gate()
                 await self._begin_work(operation, is_patch=True)
                 self.operations.raise_if_stopped()
+                reached, returned = self.operations.names, self.operations.races.received
+                has_passed_with_old_code = self._records.has_unreached(reached, returned)
                 # If several branches call this concurrently, all of them get the result that is stored first.
-                answer = dumps(not self._records.has_unreached(self.operations.names, self.operations.races.received))
+                answer = dumps(not has_passed_with_old_code)
                 record = await self._change(operation, self._store.save, {"output": answer, "is_patch": True})
             if is_patched := bool(_step_value(record, None, None)):
                 operation.ordered_by = name
@@ -160,7 +185,8 @@ class Workflow:
         ``patched`` and replays know of the step even if its code is interrupted.
         """
         state = self._state
-        # A draining worker hands the task on between two steps, but only after this attempt has stored a step.
+        # A draining worker hands the task on between two steps, but only after this attempt has stored a step. An
+        # at-most-once task, which lacks `may_repeat`, stays.
         if self._last_saved and state.assignment.may_repeat and (self._records.is_draining or state.host.is_draining()):
             raise Suspended(self._last_saved)  # That step has ended, so the task wakes immediately.
         if undo is not None:
@@ -205,6 +231,7 @@ class Workflow:
         return record
 
     async def _save(self, operation: Operation, run: CodeRun) -> Record:
+        """Store the outcome of a step's code: its value with its effects, or its error."""
         try:
             outcome = run.outcome()
             self._drop_effects({key_hash(key) for key in map(key_of_effect, outcome.get("effects", ())) if key})
@@ -218,7 +245,10 @@ class Workflow:
         return record
 
     def _drop_effects(self, written: Collection[str]) -> None:
-        """Drop the effects outside of steps on the keys with these hashes. They would overwrite the step's writes."""
+        """Drop the function's earlier writes to the keys with these hashes, because a step has written these keys.
+
+        Effects outside of steps are committed only with the task's result, so they would overwrite the step's writes.
+        """
         if written:
             self._state.effects.drop(lambda key: key_hash(key) in written)
 
@@ -230,6 +260,7 @@ class Workflow:
             await self._wait_until_ready(operation, name)
 
     async def timer(self, name: str, end: Any, *, is_async: bool = False) -> Started[None]:
+        """Begin a sleep, and return a handle without waiting. ``end`` is a duration or a date, as for ``sleep``."""
         async with Operation(self.operations, name, is_async, returns_handle=True) as operation:
             await self._begin_wait(operation, "sleep", end, {})
             return Started(name, self, lambda _: None)
@@ -237,7 +268,11 @@ class Workflow:
     async def signal(
         self, name: str, of: str | None, timeout: Any, wanted: Any, default: Any, *, is_async: bool = False
     ) -> Any:
-        with self._abandoned.noting(name):
+        """Return the value of a signal as the type ``wanted``, or ``default`` after the timeout.
+
+        The signal has the name ``of``, or else the name of the step.
+        """
+        with self._abandoned.noting(name):  # If the function cancels this wait, it is noted as abandoned.
             async with Operation(self.operations, name, is_async) as operation:
                 fields = {} if of is None or of == name else source_fields(name, [of], {})
                 record = await self._wait_for_signal(operation, timeout, fields)
@@ -246,6 +281,7 @@ class Workflow:
     async def first(
         self, name: str, sources: Sequence[str | Started[Any]], timeout: Any, types: Named, *, is_async: bool = False
     ) -> First:
+        """Wait for the first of several signals, children and timers. ``types`` has the value types of the signals."""
         with self._abandoned.noting(name):
             async with Operation(self.operations, name, is_async) as operation:
                 names = [source.name if isinstance(source, Started) else source for source in sources]
@@ -293,12 +329,14 @@ class Workflow:
     # ---- children ----
 
     async def call(self, name: str, child: Call[T], undo: Any, options: Named, *, is_async: bool = False) -> T:
+        """Submit a child, and return its result."""
         async with Operation(self.operations, name, is_async) as operation:
             return await self._result(operation, await self._start(operation, child, undo, options))
 
     async def start(
         self, name: str, child: Call[T], undo: Any, options: Named, *, is_async: bool = False
     ) -> Started[T]:
+        """Submit a child, and return a handle without waiting."""
         async with Operation(self.operations, name, is_async, returns_handle=True) as operation:
             started = await self._start(operation, child, undo, options)
             self._unawaited.add(name)
@@ -326,6 +364,7 @@ class Workflow:
     async def map(
         self, name: str, kind: Any, inputs: Any, undo: Any, options: Named, *, is_async: bool = False
     ) -> list[Any]:
+        """Submit a child for each input, and return their outcomes: a result or a ``StepFailed`` for each."""
         async with Operation(self.operations, name, is_async) as operation:
             children = await operation.request(Children, self._store, name, kind, inputs)
             await self._submit(operation, children, undo, options)
@@ -340,6 +379,7 @@ class Workflow:
         return Started(operation.name, self, children.result)
 
     async def _submit(self, operation: Operation, children: Children, undo: Any, options: Named) -> None:
+        """Submit the children of a step, as far as earlier attempts have not done so."""
         known = await self._stored_record(operation, "children")
         if not (known and _is_submitted(known)):
             await self._begin_work(operation)
@@ -351,6 +391,7 @@ class Workflow:
         return await operation.request(started._read, await self._wait_until_ready(operation, started.name))
 
     async def undone_value(self, default: Any, *, is_async: bool = False) -> Any:
+        """In an undo task, return the value of the step that it reverses."""
         read = partial(undone_value, self._attempt, self._store, default)
         try:
             return await in_thread(read) if is_async else read()
@@ -383,7 +424,7 @@ class Workflow:
         if _failed_steps(error) or self._attempt.stopped.is_set():
             return
         # If the task would fail permanently without reaching a wait that has received a signal, that signal would be
-        # lost.
+        # lost. `check_end` then raises the pause.
         if self.operations.names and self._dropped_signals.dropped_wait() and self._attempt.is_final(error):
             try:
                 self._abandoned.withdraw()
@@ -432,6 +473,8 @@ class Workflow:
                 self.operations.allows_unawaited_coroutines = True
                 self._abandoned.note_cancelled(loser.name)
             self._prepare_result_or_restart(is_restart=True)
+
+            # Encode the arguments as a submission would. The worker sends them when it reports the ending.
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
             headers = with_header(self._attempt.headers, new)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
@@ -453,10 +496,15 @@ class Workflow:
                 await in_thread(self.blame_for, error)
 
     def _steps_to_blame(self, error: BaseException) -> list[str]:
+        """Return the reached steps that may have caused an error, through a failure, a timeout or a failed child."""
         return sorted(self.operations.setbacks.to_blame(_failed_steps(error)) & self.operations.names)
 
     def _end(self, error: BaseException) -> None:
-        """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
+        """Make an error the ending of the attempt, unless there is one already. A mistake may become a pause.
+
+        The function could catch an ordinary exception and continue. So for such an error, this raises ``Suspended`` or
+        ``StepAborted``, which ``except Exception`` does not catch.
+        """
         if self._state.ending.error is None:
             name_task(self._attempt, error)
             self._state.ending.note(pause_for(self._attempt, error) or error)
@@ -488,10 +536,13 @@ class Workflow:
         if is_ordered:
             # Wait until the stored outcomes have been returned. The function may react by cancelling this operation.
             await operation.pass_gate()
+        # Only an `async` operation really waits at the gate, and the losers of races are noted during that wait.
         has_gate_noted_losers = is_ordered and operation.is_async
         if not has_gate_noted_losers:
             self.operations.note_race_losers()
             self.operations.raise_if_ending()
+
+        # Send the decisions to the cluster, and pause the task if the new work would drop a signal.
         if self.operations.races.unstored:
             await operation.request(self.operations.races.store)
         if self._abandoned:

@@ -6,8 +6,13 @@
 //!
 //! A task without steps is treated in the same way, because it may be a workflow that had not begun yet.
 //!
-//! These tasks are not marked one by one. A single `AllSteps` mark on the newest task id covers all tasks up to that
-//! id, and their descendants. A later replay of such a task has a greater id, so it gets a `Steps` mark of its own.
+//! The state records this with *in-doubt marks*, each of which is a pair of an `InDoubtMark` and a task id:
+//!
+//! * `AllSteps`: the steps of all tasks up to this id, and of their descendants, are in doubt. A restore or a recovery
+//!   puts one such mark on the newest task id, so the *inherited* tasks need not be marked one by one.
+//! * `Steps`: the same for a single task. A later replay of an inherited task needs it, because it has a greater id.
+//! * `Start`: the task is held until an operator decides.
+//! * `Replay`: a replay of this finished task gets the mark `Start`.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +25,7 @@ use crate::{Delivery, PackedOptions, TaskSpec};
 
 impl InDoubtMarks {
     /// Returns the part of the hash that comes from the [`InDoubtMark::AllSteps`] marks, which a restore itself adds.
+    /// The caller subtracts it, so that the hash of a restored cluster can be compared with the hash of its backup.
     pub(in crate::tasks) fn succession_digest(&self) -> u64 {
         let marks = self.all.range((InDoubtMark::AllSteps, TaskId(0))..=(InDoubtMark::AllSteps, TaskId(u64::MAX)));
         marks.map(|mark| fingerprint(Tag::Doubt, mark)).fold(0, u64::wrapping_add)
@@ -27,6 +33,7 @@ impl InDoubtMarks {
 
     /// Returns the greatest task id that was in use before the last restore or recovery.
     fn last_inherited(&self) -> Option<TaskId> {
+        // `all` is sorted by mark and then by task, so this finds the last `AllSteps` mark, or a mark of another kind.
         let &(mark, task) = self.all.get_prev(&(InDoubtMark::AllSteps, TaskId(u64::MAX)))?;
         (mark == InDoubtMark::AllSteps).then_some(task)
     }
@@ -67,8 +74,10 @@ impl Tasks {
         options: &PackedOptions,
     ) -> Option<InDoubtMark> {
         if self.in_doubt.all.is_empty() || options.is_empty() {
+            // Nothing is in doubt, or the task is neither a child nor a replay, which its options would record.
             None
         } else if options.is_child() {
+            // The parent may have submitted this child in the lost cluster, too, and it must not run twice.
             (spec.delivery == Delivery::AtMostOnce && self.is_inherited(options.parent()?.task))
                 .then_some(InDoubtMark::Start)
         } else {

@@ -58,7 +58,8 @@ pub(super) enum Quoting {
     /// Quotes enclose cells, as the user has said with `--csv`.
     #[default]
     Certain,
-    /// Quotes enclose cells, but a cell that looks like several rows is an error.
+    /// Quotes probably enclose cells. If they are plain text, two of them could merge several rows into one cell, so a
+    /// cell that looks like several rows is an error.
     Assumed,
     /// Quotes are ordinary characters.
     Off,
@@ -102,7 +103,8 @@ impl<R: Read> InputTable<R> {
         while let Some(first) = self.lines.next_non_blank()? {
             // A later declaration counts only if the table began with one, or if a new file begins here. Otherwise it
             // is an ordinary row.
-            match declaration(&first.text).filter(|_| self.declared.is_some() || self.is_at_new_file()) {
+            let may_be_declaration = self.declared.is_some() || self.is_at_new_file();
+            match declaration(&first.text).filter(|_| may_be_declaration) {
                 Some(separator) if separator == self.declared.unwrap_or(self.separator) => continue,
                 Some(_) => return Err(invalid(first.number, "it declares another separator").hint(ONE_BY_ONE)),
                 None => {}
@@ -132,6 +134,8 @@ impl<R: Read> InputTable<R> {
     }
 
     /// Returns a part of a row without the blanks around its cells. `is_quoted` is true if it begins within quotes.
+    ///
+    /// For example, ` a , " b " ` becomes `a," b "`. Blanks within quotes stay, so the loop tracks the quotes.
     fn without_padding(&self, text: &[u8], mut is_quoted: bool) -> Vec<u8> {
         // The bytes from `content_end` on are blanks, which are removed if the cell ends after them.
         let (mut kept, mut content_end) = (Vec::with_capacity(text.len()), 0);
@@ -152,6 +156,8 @@ impl<R: Read> InputTable<R> {
             if !is_padding {
                 content_end = kept.len();
             }
+
+            // Update the flags for the next byte. A quote in the middle of an unquoted cell is an ordinary character.
             let is_quote = byte == b'"' && self.quoting != Quoting::Off && (is_quoted || quote_may_open);
             is_quoted ^= is_quote;
             (is_at_cell_start, quote_may_open) = (ends_cell, is_quote || ends_cell);
@@ -163,6 +169,7 @@ impl<R: Read> InputTable<R> {
     /// Parses the row that begins with `line`. It reads further lines while a quoted cell is open.
     fn read_row(&mut self, mut line: InputLine) -> Result<InputRow, Diagnostic> {
         line.text = self.trimmed(line.text, false);
+        // `parsed` is the number of bytes of the row that the parser has received.
         let (mut cells, mut parsed) = (vec![Vec::new()], 0);
         while !self.parse(&line.text[parsed..], &mut cells) {
             parsed = line.text.len();
@@ -233,7 +240,10 @@ struct DecodedLines<R> {
 
 impl<R: Read> DecodedLines<R> {
     fn new(source: R, encoding: Option<&'static Encoding>) -> Result<Self, Diagnostic> {
-        let entries = InputSplitter::new(source, false).map_err(unreadable)?;
+        let splits_at_nul = false;
+        let entries = InputSplitter::new(source, splits_at_nul).map_err(unreadable)?;
+        // After a byte order mark, the splitter returns UTF-8, even for UTF-16 input. So if the user has named UTF-16,
+        // which is not ASCII-compatible, nothing is left to decode. Without a mark, UTF-16 cannot be split into lines.
         let has_utf8 = entries.has_mark;
         let encoding = encoding.filter(|encoding| !has_utf8 || encoding.is_ascii_compatible());
         if encoding.is_some_and(|encoding| !encoding.is_ascii_compatible()) {
@@ -265,6 +275,7 @@ impl<R: Read> DecodedLines<R> {
     fn find_separator(&mut self) -> Result<u8, Diagnostic> {
         let (mut found, mut row, mut size) = (BTreeSet::new(), VecDeque::new(), 0);
         let (mut is_quoted, mut quote_may_open) = (false, true);
+        // Read the lines of the first row, tracking the quotes as `without_padding` does.
         while let Some(line) = self.next_line()? {
             for &byte in &line.text {
                 let is_quote = byte == b'"' && (is_quoted || quote_may_open);
@@ -279,6 +290,7 @@ impl<R: Read> DecodedLines<R> {
                 break;
             }
         }
+        // Put the lines back, so that the row is read again.
         self.ahead = row;
         // Two different candidates are ambiguous. Without any, the table has one column, and the comma is assumed.
         match (found.pop_first(), found.pop_first()) {
