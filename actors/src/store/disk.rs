@@ -7,7 +7,8 @@
 //! rewrite seven pages. The store also keeps it in memory, and later writes many commits to the redb file in one
 //! transaction. This happens when the journal is full, when the disk is idle, when a change does not fit into the
 //! journal (snapshots, large batches), and when the store closes. When it opens, the store also copies the commits that
-//! an earlier process left in the journal, so that the redb file alone holds everything.
+//! an earlier process left in the journal, so that the redb file alone holds everything. After each
+//! such copy, the journal begins a new numbered *round*, which overwrites the commits of the previous one.
 //!
 //! All data is in one redb file, so that a vote, a truncation and an append can be one transaction. redb commits in one
 //! phase here: it writes pages and header, then syncs once. After a crash it takes the newer of two headers whose whole
@@ -18,8 +19,6 @@
 //! the undone transaction had copied the journal, its commits are either still in the journal and are copied again, or
 //! the journal's next round has overwritten them. The journal is then newer than the redb file, which is reported as
 //! damage.
-//!
-//! A *round* of the journal is the series of commits between two of the transactions that copy it into the redb file.
 //!
 //! A commit consists of `StoreChange`s. The usual change is a *batch* (`Persist`), with which consensus stores a vote
 //! or changes the log. `commit` first tries `append_to_journal`, and otherwise calls `write_to_redb`. Reads from redb
@@ -96,6 +95,7 @@ impl DiskStore {
         check_journal(&directory.file(JOURNAL), &path, exists)?;
         let engine = guarded(&path, || if exists { reopen(&path) } else { create(&directory, &path, fresh) })?;
         let initial = read_initial_data(&engine, &path, unix_ms)?;
+        // After a clean stop the journal held nothing, so it can be created again if it is missing or truncated.
         if initial.is_closed {
             replace_empty_journal(&directory, initial.node)?;
         }
@@ -201,7 +201,8 @@ impl DiskStore {
             store.read_all()?;
         }
         let path = store.path.clone();
-        guarded(&path, || store.write_to_redb(&[], false))?;
+        // Every transaction stores the incarnation, so this needs no further changes.
+        guarded(&path, || store.write_to_redb(&[], NO_SWEEP))?;
         Ok(store)
     }
 
@@ -271,7 +272,7 @@ impl DiskStore {
 
     /// Writes the commits of the journal to the redb file.
     fn flush_journal(&mut self) -> Result<(), StoreError> {
-        if self.journal_only.is_empty() { Ok(()) } else { self.write_to_redb(&[], false) }
+        if self.journal_only.is_empty() { Ok(()) } else { self.write_to_redb(&[], NO_SWEEP) }
     }
 
     /// Writes the commits of the journal and then `changes` to the redb file, in one transaction, and begins a new
@@ -287,6 +288,7 @@ impl DiskStore {
         // written.
         let mut latest = Persist::default();
         batches().for_each(|batch| merge_votes_into(batch, &mut latest));
+
         (self.extent, self.is_swept) = self.write(|rows| {
             rows.put(tables::INCARNATION, &incarnation)?;
             rows.put(tables::ROUND, &round)?;
@@ -337,7 +339,7 @@ impl LogStore for DiskStore {
 
     fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         if !self.append_to_journal(changes)? {
-            self.write_to_redb(changes, true)?;
+            self.write_to_redb(changes, SWEEP)?;
         }
         // Checked after the sync, so that the next start finds everything that is acknowledged.
         self.unless_failed(|store| store.directory.as_ref().map_or(Ok(()), LockedDirectory::check))?;
@@ -382,6 +384,7 @@ fn merge_votes_into(batch: &Persist, latest: &mut Persist) {
     latest.promised = batch.promised.or(latest.promised);
     if batch.genesis.is_some() {
         latest.genesis.clone_from(&batch.genesis);
+        // Accepting a genesis begins a new cluster, in its first epoch and without a vote.
         latest.hard_state = Some(HardState { epoch: GENESIS.epoch, vote: None });
     }
     latest.hard_state = batch.hard_state.or(latest.hard_state);
@@ -547,6 +550,7 @@ fn create_file(path: &Path) -> Result<File, StoreError> {
 /// Writes every row of a new file.
 fn write_first_rows(engine: &RedbFile, path: &Path, fresh: NodeId) -> Result<(), StoreError> {
     assert_ne!(fresh, NodeId(0), "zero is nobody's identity");
+    // `found` initialises the tables, here with the data of a node that has no log yet.
     tables::transaction(engine.db(), path, |rows| rows.found(&Durable::fresh(fresh, Incarnation(0))))
 }
 
@@ -588,6 +592,10 @@ pub(super) fn guarded<T>(path: &Path, run: impl FnOnce() -> Result<T, StoreError
     catch_unwind(AssertUnwindSafe(run))
         .unwrap_or_else(|panic| Err(StoreError::corrupt(path, super::thread::reason(panic.as_ref()))))
 }
+
+/// The values of `should_sweep` in `write_to_redb`.
+const SWEEP: bool = true;
+const NO_SWEEP: bool = false;
 
 /// The name of the redb file in the data directory, and its name until it is complete.
 pub(super) const FILE: &str = "tenure.redb";

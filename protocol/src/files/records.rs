@@ -1,4 +1,9 @@
 //! The facts in the replicated state that decide whether a file is needed.
+//!
+//! A file, such as a command's output, is outside the log, and is needed only while the cluster has a record of its
+//! task or upload. The state machine for files cannot read these records itself. It sends its driver the request that
+//! `FileRecords::request` builds. The driver reads the records, fills a `FileRecords` with `add_task` and the uploads,
+//! and passes it back.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +43,8 @@ impl FileRecords {
     pub(super) fn request(files: impl IntoIterator<Item = FileId>) -> Request {
         let (mut tasks, mut uploads) = (Vec::new(), Vec::new());
         for id in files {
-            if id.kind == FileKind::Upload { &mut uploads } else { &mut tasks }.push(id.task());
+            let list = if id.kind == FileKind::Upload { &mut uploads } else { &mut tasks };
+            list.push(id.task());
         }
         Request::ReadRecords { tasks, uploads }
     }

@@ -1,5 +1,9 @@
-//! The worker searches of one placement, identified by number. A *placement* is one pass that assigns ready tasks to
-//! workers. A *worker search* finds the best workers for a *task class*, a set of tasks that can be treated alike.
+//! The searches for workers that the master runs while it assigns ready tasks.
+//!
+//! The master assigns tasks in passes, called *placements*. It groups the tasks that can be treated alike into *task
+//! classes*, and all tasks of a class share one `WorkerSearch`, which finds the best workers for them. This list holds
+//! the searches of one placement. The master calls `add` for each class, and passes the returned number to the other
+//! methods. The parameter `candidates` holds the workers, with the load that this placement has given them so far.
 //!
 //! A search for tasks with resources starts only when it is needed. In a full cluster, the first task usually takes the
 //! only free resources, and searches for all the other task sizes would be wasted.
@@ -31,10 +35,11 @@ impl<'a> WorkerSearches<'a> {
         self.0.len() - 1
     }
 
-    /// Returns a search, unless it is closed or has no workers.
+    /// Returns a search, and starts it if necessary. Returns `None` if it is closed or has no workers.
     pub(super) fn get(&mut self, number: usize, candidates: &mut Candidates<'a>) -> Option<&mut WorkerSearch<'a>> {
         let entry = self.0.get_mut(number)?;
         if let SearchEntry::Deferred(class) = *entry {
+            // `may_cover` is a quick check. It is false only if no suitable worker has enough spare resources.
             let search =
                 if candidates.may_cover(class.requirements) { WorkerSearch::new(class, candidates) } else { None };
             *entry = search.map_or(SearchEntry::Closed, |search| SearchEntry::Open(Box::new(search)));
@@ -63,8 +68,10 @@ impl<'a> WorkerSearches<'a> {
         self.get(number, candidates).is_some_and(|search| search.has_room(candidates))
     }
 
-    /// Returns false if no search can find a worker. It removes the exhausted searches from the end of the list, so no
-    /// search may be added later.
+    /// Returns false if no search can find a worker, so that the placement can end.
+    ///
+    /// It removes the exhausted searches from the end of the list, so that the next call does not check them again. No
+    /// search may be added afterwards, because it would get the number of a removed one.
     pub(super) fn may_have_room(&mut self, candidates: &mut Candidates<'a>) -> bool {
         while let Some(last) = self.0.last() {
             // For a task with resources, `may_cover` gives an estimate without starting the search.

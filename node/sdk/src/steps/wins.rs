@@ -5,11 +5,15 @@
 //! in the record of `quote`. Later attempts then keep that decision even if the code has changed, or pause the task if
 //! they cannot.
 //!
+//! The attempt's *journal* is the worker's in-memory record of its steps. `decide_race` notes a win there, and
+//! `store_wins` later sends the noted wins to the cluster. `store_last_wins` does both when the handler fails.
+//!
 //! # Invariants
 //!
 //! * A race is stored before any work that begins after its decision.
-//! * Races are stored in their order, and none after a refusal. A later attempt would take a missing race in front of a
-//!   stored race for a change of the code. Only a task that fails permanently leaves some out.
+//! * Races are stored in the order of their decisions. If the cluster refuses one, no later race is stored either,
+//!   because a later attempt would mistake the gap for a change of the code. Only a task that fails permanently leaves
+//!   races out.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +34,7 @@ use crate::handler::task_error::TaskError;
 /// Notes the race that the handler has just decided, if there is one. Halts the handler if that contradicts an earlier
 /// attempt.
 pub(super) fn decide_race(journal: &StepJournal) {
+    // `open` locks the journal's record of the steps that the handler is awaiting, which includes their races.
     let decided = journal.open().races.decide();
     if let Err(contradiction) = decided {
         journal.halt(pause_for(&contradiction));
@@ -57,8 +62,9 @@ pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
 /// Stores the races that the `blamed` steps have won, if this error fails the task permanently. A replay repeats these
 /// steps, and must restart the timers that have lost to them.
 ///
-/// Other races are left out. An error drops all open steps, even in a `try_join!`, so they only look like losers,
-/// and a later attempt that awaits them would pause.
+/// Other races are left out. An error drops all steps that the handler still awaits, even in a `try_join!`, so these
+/// steps look like losers although there was no race. If that were stored, a later attempt that awaits them would
+/// pause.
 pub(super) async fn store_last_wins(cx: &TaskCx, error: &TaskError, blamed: &BTreeSet<String>) {
     let mut wins = {
         let mut open = cx.journal().open();
@@ -73,7 +79,8 @@ pub(super) async fn store_last_wins(cx: &TaskCx, error: &TaskError, blamed: &BTr
     }
 }
 
-/// Returns a future that stores these wins after the earlier ones.
+/// Returns a shared future that waits for the `earlier` requests, and then stores these wins. It yields false, and
+/// stores nothing, if the cluster version does not support wins.
 fn send(cx: &TaskCx, earlier: Option<StoringWins>, wins: Vec<Win>) -> StoringWins {
     let (client, task, fence) = (cx.client().clone(), cx.task(), cx.fence());
     let requests = async move {
@@ -85,6 +92,7 @@ fn send(cx: &TaskCx, earlier: Option<StoringWins>, wins: Vec<Win>) -> StoringWin
             for Win { winner: name, losers, is_open } in wins {
                 let action = StepAction::Win { fence, losers, is_open };
                 let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await?;
+                // The conversion fails unless the cluster has responded with the winner's record.
                 StepRecord::try_from(answer)?;
             }
         }
@@ -110,5 +118,6 @@ pub(super) fn pause_for(contradiction: &Contradiction) -> TaskError {
         }
     };
     let why = format!("{what}; deploy the earlier code again, or put the change behind `patched`");
+    // The first argument is the name of the step at which the task pauses. This pause names none.
     TaskError::suspended(Suspension::pause("", &why))
 }

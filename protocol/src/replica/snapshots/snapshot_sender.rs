@@ -1,11 +1,13 @@
-//! Images that this node sends to others, and how long it keeps them. A peer *fetches* an image if it needs entries
-//! that this node has already removed from its log. An *image* is the encoded state of a snapshot, divided into chunks.
-//! It is identified by the last log entry that it covers (`last`), and `place` is the index of a chunk.
+//! Sends this node's snapshots to peers, and decides how long an old snapshot is kept.
 //!
-//! The sender answers requests for chunks. It records how many chunks its store is reading for each peer, and which
-//! image each peer received a chunk of last. An image is useless to a peer if the log after it was removed. So the node
-//! keeps these entries while a fetch is active. The store also keeps an image that is being fetched when a newer one
-//! replaces it.
+//! A peer that has fallen far behind needs entries that this node has already removed from its log. It then *fetches*
+//! the image of a snapshot, one chunk per request. An image is identified by the last log entry that it covers
+//! (`last`), and `place` is the index of a chunk. `wanted` asks the store to read a requested chunk, and `read` sends
+//! it.
+//!
+//! A fetch can take so long that this node saves a newer snapshot meanwhile. The peer still needs the rest of the old
+//! image, and then the log entries after it. So the sender tracks the active fetches. `replaced` tells the replica
+//! which entries to keep, and `tick` lets the store drop the old image when its last fetch has ended.
 //!
 //! # Invariants
 //!
@@ -54,7 +56,8 @@ impl SnapshotSender {
         effects.images.push(ImageWork::Read { to: from, last, place });
     }
 
-    /// Sends a chunk that the store has read, or reports that the image is gone.
+    /// Sends a chunk that the store has read. `found` is the image's number of chunks and the chunk itself, or `None`
+    /// if the image is gone, which the peer is then told.
     pub(in crate::replica) fn read(
         &mut self,
         now: Nanos,
@@ -97,7 +100,7 @@ impl SnapshotSender {
     }
 
     /// Records that a new snapshot is durable and that the store keeps the previous one. Returns the last entry of the
-    /// oldest image that a peer still fetches.
+    /// oldest image that a peer still fetches. The caller must keep the log after that entry.
     pub(in crate::replica) fn replaced(
         &mut self,
         now: Nanos,
@@ -129,6 +132,7 @@ impl SnapshotSender {
     pub(in crate::replica) fn next_deadline(&self) -> Nanos {
         let Some(former) = self.former else { return Nanos::NEVER };
         let fetches = self.served.values().filter(|(last, _)| *last == former);
+        // The previous snapshot is dropped when its last fetch times out, or immediately if it has none.
         fetches.map(|(_, at)| *at + self.timeout).max().unwrap_or(Nanos(0))
     }
 

@@ -43,6 +43,7 @@ impl Replica {
             && self.consensus.leader() == Some(from)
             && self.consensus.epoch() == epoch
         {
+            // This is independent of the catch-up: `freshness` tracks how old this node's copy of the state may be.
             self.freshness.note_commit(self.now, commit, self.consensus.applied());
             if self.catch_up == CatchUp::Unknown {
                 self.catch_up = CatchUp::Until(commit);
@@ -54,7 +55,9 @@ impl Replica {
     pub(in crate::replica) fn check_catch_up(&mut self) {
         let has_all = match self.catch_up {
             CatchUp::Done => return,
+            // A leader is "at work" once it has applied the first entry of its epoch, except during a transfer.
             _ if self.consensus.role() == Role::Leader => self.consensus.is_at_work(),
+            // `holds` checks all the conditions for a follower that the module comment lists.
             CatchUp::Until(goal) => self.consensus.holds(goal),
             CatchUp::Unknown => false,
         };
@@ -63,8 +66,10 @@ impl Replica {
         }
     }
 
-    /// Returns true if this node has a vote by the last complete change of the voters, and has caught up.
+    /// Returns true if this node is a voter and has caught up.
     pub(in crate::replica) fn is_seated(&self) -> bool {
+        // `part` is the role in the latest configuration, which may belong to an unfinished change of the voters. The
+        // roster lists the voters of the last complete change. The node must be a voter in both.
         let votes = self.part() == Part::Voter && self.state.roster().voters.contains(&self.node);
         votes && self.catch_up == CatchUp::Done
     }

@@ -1,17 +1,23 @@
 //! The sender of messages to the sharded actors of one kind.
 //!
-//! The sender buffers the messages for each key in a *lane*, and sends them to the key's host in batches. Four times
-//! per second, a *review* expires the messages that have waited too long, and asks the hosts about the batches that
-//! they have not settled. The module `sharding` describes the whole path of a message.
+//! Suppose that a program sends three messages to the actor with the key `cart-7`:
 //!
-//! The *depth* of a call is the number of actors' handlers that wait for it, so a depth above zero means that a handler
-//! has made the call. A host *settles* a batch when it reports what became of its messages. A *call* is a message whose
-//! sender waits for a reply, and a *cast* is one without a reply. The *placement* says which host holds each shard. A
-//! host that stays silent is *given up*: its batches fail with an unknown outcome.
+//! 1. `submit` appends each message to the key's *lane*, its buffer in this process.
+//! 2. `send_next_batch` looks up the key's host in the *placement*, the table of the shards' holders, and sends it the
+//!    first message as a batch. The other two wait in the lane while that batch is in flight.
+//! 3. The host reports what became of the batch. `on_response` passes the report to `settle`, which ends (*settles*)
+//!    the batch, and sends the other two messages as the next one.
 //!
-//! `submit` appends a message to its lane, and `send_next_batch` sends the front of the lane. `on_response` passes the
-//! host's report to `settle`, which sends the next batch. If the host has returned messages, or the shard has no usable
-//! host, the key is *stalled* instead, until `retry_stalled` runs after a short delay or a new placement.
+//! If the host returns messages unhandled, or the shard has no usable host, the key is *stalled*. Its messages wait
+//! until `retry_stalled` runs, after a short delay or with a new placement.
+//!
+//! Requests and responses can be lost. So four times per second, `review` asks the hosts about the batches and calls
+//! that are still unanswered, and fails the messages that have waited too long. If a host stays silent, the sender
+//! *gives it up*: its batches fail with an unknown outcome.
+//!
+//! A *call* is a message whose sender waits for a reply, and a *cast* is one without a reply. The *depth* of a call is
+//! the number of actors' handlers that wait for it, so a depth above zero means that a handler has made the call. Such
+//! calls get special treatment, because a shard cannot move until its running handlers have finished.
 //!
 //! Messages, batches and questions to hosts take their ids from one counter, so a greater id means a later creation.
 //!
@@ -42,6 +48,7 @@ use crate::types::{Nanos, NodeId};
 /// The sender. Its driver calls [`ShardSender::step`] with [`SenderInput::Tick`] at [`ShardSender::next_deadline`].
 #[derive(Debug, Default)]
 pub struct ShardSender {
+    /// The version of the application's message type.
     version: u32,
     placement: Option<ShardPlacement>,
     last_id: u64,
@@ -52,6 +59,7 @@ pub struct ShardSender {
     /// The keys whose batch was refused, or whose shard has no holder.
     stalled: BTreeSet<Arc<str>>,
     totals: LaneTotals,
+    /// The time at which the stalled keys are tried again.
     retry_at: Option<Nanos>,
     review_at: Option<Nanos>,
     /// The last id at the time of the last review. Later requests are too young to be asked about.
@@ -139,7 +147,7 @@ impl ShardSender {
         let (own, all) = (self.lanes.get(key).map_or(0, |lane| lane.bytes), self.totals.bytes);
         let capacity = if depth == 0 { CAPACITY } else { HANDLER_CAPACITY };
         // `all` includes `own`, so the key's bytes count twice. One key can therefore fill at most half of the
-        // capacity.
+        // capacity. Even if the capacity is used up, a key with few messages may use its small reserve.
         own + all < capacity || (own < KEY_RESERVE && all < TOTAL_BYTES)
     }
 
@@ -187,7 +195,8 @@ impl ShardSender {
         lane.bytes += message.size();
         self.totals.bytes += message.size();
         self.totals.messages += 1;
-        // The lane counts its *nested* calls, which are the calls that handlers have made.
+        // The lane counts the calls that handlers have made (`nested_calls`), and notes since when they have waited
+        // without progress. It derives the depth of its next batch from both.
         if depth > 0 {
             if lane.nested_calls.is_empty() {
                 lane.nested_since = now;
@@ -199,7 +208,7 @@ impl ShardSender {
         if !self.stalled.contains(key) {
             self.send_next_batch(now, key, orders);
         } else if depth > 0 {
-            // The shard may be moving, and take this call although it did not take the earlier messages.
+            // A moving shard refuses ordinary messages, but may accept a batch with a handler's call. So try again.
             self.retry_at.get_or_insert(now + RETRY);
         }
         id
@@ -209,6 +218,7 @@ impl ShardSender {
     pub fn step(&mut self, now: Nanos, input: SenderInput, orders: &mut SenderOrders) {
         match input {
             SenderInput::Placed(placement) => {
+                // A host that is missing from the new placement may have died, so ask it without waiting for a review.
                 self.ask(|host| !placement.hosts.contains(host), self.last_id, orders);
                 self.placement = Some(placement);
                 self.retry_stalled(now, orders);
@@ -246,6 +256,8 @@ impl ShardSender {
             self.lanes.remove(key);
             return;
         }
+
+        // Find the host. While a shard moves, the depth of the batch decides whether its old host may get the batch.
         let (placement, depth) = (self.placement.as_ref(), lane.depth(now));
         let responds = |holder: &ShardOwner| self.hosts.get(&holder.host).is_none_or(|owed| !owed.is_given_up);
         let Some(ShardOwner { host, fence, .. }) = placement.and_then(|it| it.holder(key, depth)).filter(responds)
@@ -253,9 +265,12 @@ impl ShardSender {
             self.stalled.insert(key.clone());
             return;
         };
+
         // A batch is *divisible* if the host can handle its first messages and return the rest to the sender.
         let is_divisible = placement.is_some_and(|placement| placement.settles_batches);
         let messages = lane.take_batch(if is_divisible { BATCH_LEN } else { INDIVISIBLE_BATCH_LEN });
+
+        // Record the responses that the host owes: one for the batch, and a reply for each call in it.
         let id = self.next_id();
         let (owed, mut timeouts) = (self.hosts.entry(host).or_default(), Vec::new());
         for call in messages.iter().filter(|it| it.message.is_call) {
@@ -276,6 +291,7 @@ impl ShardSender {
     fn on_response(&mut self, now: Nanos, host: Endpoint, response: Response, orders: &mut SenderOrders) {
         let Some(owed) = self.hosts.get_mut(&host) else { return };
         owed.silent_reviews = 0;
+        // If the host was given up, its keys are stalled. It responds again, so retry them immediately.
         if mem::take(&mut owed.is_given_up) {
             self.retry_at.get_or_insert(now);
         }
@@ -292,6 +308,8 @@ impl ShardSender {
                 self.settle(now, (host, batch), done as usize, |message| failed.remove(&message.id), orders);
             }
             Response::Interrupted(id) => {
+                // The actor may have handled only a part of the batch, so the outcome of its casts is unknown. The host
+                // reports the outcome of each call separately.
                 let failure = |message: &Message| (!message.is_call).then_some(DeliveryFailure::Unknown);
                 self.settle(now, (host, id), ALL_DONE, failure, orders);
             }
@@ -340,21 +358,23 @@ impl ShardSender {
         let Some(owed) = self.hosts.get_mut(&host) else { return };
         let Some(BatchInFlight { key, messages }) = owed.batches.remove(&batch) else { return };
         let lane = self.lanes.get_mut(&key).expect("a key with a batch in flight has a lane");
+
+        // Each message either returns to the lane, or leaves the buffers.
         let mut returned = Vec::new();
         for (position, buffered) in messages.into_iter().enumerate() {
             let (Message { id, is_call, .. }, why) = (&buffered.message, failure(&buffered.message));
-            let is_taken = position < done && why.is_none();
-            // `is_taken` means that the actor has received the message. Any other message is *open*: it still has to be
-            // sent again or reported as failed. But a call that has already had its outcome is not open, so it gets no
-            // second outcome and is not sent again.
-            let is_open = !is_taken && (!is_call || owed.calls.remove(id).is_some());
-            if is_open && why.is_none() {
+            let has_reached_actor = position < done && why.is_none();
+            // Any other message must be sent again or reported as failed. The exception is a call that is missing from
+            // `owed.calls`: its caller already has an outcome, and must not get a second one.
+            let needs_outcome = !has_reached_actor && (!is_call || owed.calls.remove(id).is_some());
+            if needs_outcome && why.is_none() {
                 returned.push(buffered);
                 continue;
             }
-            orders.extend(why.filter(|_| is_open).map(|why| SenderOrder::Failed(*id, key.clone(), why)));
+            orders.extend(why.filter(|_| needs_outcome).map(|why| SenderOrder::Failed(*id, key.clone(), why)));
             lane.remove(&buffered, &mut self.totals);
-            if is_taken || !is_call {
+            // Note the progress. It keeps waiting casts from expiring, and restarts the wait of the handlers' calls.
+            if has_reached_actor || !is_call {
                 (lane.progressed, lane.nested_since) = (Some(now), now);
             }
         }
@@ -362,6 +382,8 @@ impl ShardSender {
         if returned.is_empty() {
             return self.send_next_batch(now, &key, orders);
         }
+
+        // Put the returned messages back at the front, in their order, and stall the key.
         returned.into_iter().rev().for_each(|message| lane.waiting.push_front(message));
         // Expire the returned messages here. While an actor cannot start, its messages are at the host nearly all the
         // time, and a review expires only those in the lane.
@@ -382,7 +404,8 @@ impl ShardSender {
         mem::take(&mut self.stalled).iter().for_each(|key| self.send_next_batch(now, key, orders));
     }
 
-    /// Asks these hosts about all that was sent to them up to the id `last`.
+    /// Asks the selected hosts about their unanswered batches and calls, up to the batch id `last`. A host responds
+    /// with the ids that it is not working on. A host that was given up is always asked, to see whether it is back.
     fn ask(&mut self, is_asked: impl Fn(&Endpoint) -> bool, last: u64, orders: &mut SenderOrders) {
         for (host, owed) in self.hosts.iter().filter(|(host, _)| is_asked(host)) {
             let open = owed.open(last);
@@ -397,10 +420,16 @@ impl ShardSender {
     /// batches.
     fn review(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.expire_waiting(now, orders);
+
+        // Forget the hosts that owe nothing. A host that was given up is remembered while it holds shards, so that it
+        // gets no further batch.
         let holders = self.placement.as_ref().map(|placement| placement.hosts.clone()).unwrap_or_default();
         self.hosts.retain(|host, owed| {
             !owed.batches.is_empty() || !owed.calls.is_empty() || (owed.is_given_up && holders.contains(host))
         });
+
+        // A host that was silent for too long loses all that was sent before the last review. At the other hosts, only
+        // the overdue calls fail.
         for host in Vec::from_iter(self.hosts.keys().copied()) {
             let owed = self.hosts.get_mut(&host).expect("it was just listed");
             owed.silent_reviews = owed.silent_reviews.saturating_add(1);
@@ -409,6 +438,7 @@ impl ShardSender {
             let ids = if owed.is_given_up { owed.open(self.last_id_at_review) } else { owed.overdue_calls(now) };
             self.give_up(now, host, ids, orders);
         }
+
         self.ask(|_| true, self.last_id_at_review, orders);
         self.last_id_at_review = self.last_id;
         self.review_at = (!self.lanes.is_empty() || !self.hosts.is_empty()).then(|| now + REVIEW);

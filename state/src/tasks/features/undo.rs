@@ -1,18 +1,23 @@
 //! Undo records: compensations, which reverse the side effects of an attempt if it ends without a result. For example,
 //! a handler records "cancel the booking" before it books a hotel.
 //!
-//! A handler adds such a record before each side effect. If the result of the attempt is recorded, the records are
-//! removed by the same command. If the attempt ends in any other way, the last record becomes a task. When that task
-//! has ended, the one before it follows, and so on. Meanwhile, the next attempt of the original task has to wait: the
-//! task is pending until [`ClusterTime::NEVER`].
+//! An undo record is the definition of a task, which is submitted only if it is needed. A handler adds one before each
+//! side effect. If the attempt's result is recorded, the same command removes the records. Otherwise they run in
+//! reverse order. Suppose that an attempt of `t1` has booked a flight and a hotel, and then fails:
 //!
-//! In this file, a *record* is an undo record, and `self.records` in `Tasks` is the table of the tasks themselves. The
-//! method `Tasks::record` creates a task. The *original* task is the task whose attempt is undone, and `by` is the id
-//! of its current undo task. These two form a *pair*. The parameter `step` is the context of the command that is being
-//! applied, and not a step of a workflow.
+//! 1. `add_undo` has stored two records for `t1`: "cancel the flight" and "cancel the hotel".
+//! 2. `undo_next` submits the last record as the undo task `t2`. The next attempt of `t1` has to wait, so `t1` is
+//!    pending until [`ClusterTime::NEVER`].
+//! 3. When `t2` has ended, `follow_undo` submits "cancel the flight" as `t3`.
+//! 4. When `t3` has ended, no record is left, and `follow_undo` allows the next attempt of `t1`.
 //!
-//! `add_undo` adds a record. When the attempt has ended, `undo_next` submits the last record, and `follow_undo`
-//! continues each time that an undo task has ended.
+//! Here, `t1` is the *original* task. The code calls the id of its current undo task `by`, as in "undone by", and the
+//! two tasks form a *pair*. The steps of a workflow can have undo tasks, too. Those are stored in `self.workflows`, and
+//! run while the task is closing, but they are also submitted through `submit_undo`.
+//!
+//! The first half of the file is the table `Undo`, and the second half has the rules, as methods of `Tasks`. In those
+//! methods, `self.records` holds the tasks themselves, and the parameter `step` is the context of the command that is
+//! being applied, not a step of a workflow.
 //!
 //! # Invariants
 //!
@@ -20,8 +25,8 @@
 //!   to one that waits for the stop of its children.
 //! * Each task has at most one undo task at a time. So the end of an attempt submits one task, however many records the
 //!   attempt has.
-//! * A record counts for at least as many bytes as the task that it becomes, apart from the `one_per` key that it
-//!   inherits from a closing task. So undo tasks are never refused.
+//! * A record uses at least as much of the quota as the task that it becomes, apart from the `one_per` key that it
+//!   inherits from a closing task (see `submit_undo`). So undo tasks are never refused.
 //! * An undo task has neither undo records nor an idempotency key. So no task waits for itself.
 
 use std::sync::Arc;
@@ -120,7 +125,7 @@ impl Undo {
         }
     }
 
-    /// Returns all records of a snapshot image. They come after the tasks.
+    /// Returns all pairs and records as items of a snapshot image. They come after the tasks.
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let Self { records, running, .. } = self;
         let running = running.into_iter().map(|(task, undoing)| Item::Undoing(task, undoing));
@@ -149,8 +154,8 @@ impl Undo {
         if self.records.is_empty() {
             return None;
         }
-        let is_first = is_on(Bug::UndoesForwards);
-        let (number, _) = if is_first { self.records_of(task).next() } else { self.records_of(task).next_back() }?;
+        let takes_first = is_on(Bug::UndoesForwards);
+        let (number, _) = if takes_first { self.records_of(task).next() } else { self.records_of(task).next_back() }?;
         let undo = self.records.remove(&(task, number))?;
         self.bytes -= weight(&undo);
         self.digest.remove(undo_digest(task, number, &undo));
@@ -184,6 +189,7 @@ impl Tasks {
         room: u64,
     ) -> Result<Answer, Refused> {
         check(undo)?;
+        // Only the attempt that holds the task's grant may add records.
         let grant = self.records.get(&id).and_then(|stored| stored.record().grant());
         if grant.is_none_or(|grant| grant.fence != fence) {
             return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
@@ -233,7 +239,8 @@ impl Tasks {
         self.undo.pop(id).map(|undo| self.submit_undo(id, &undo, (not_before, pause), step)).is_some()
     }
 
-    /// Submits an undo task whose record was just removed, with the times of [`Self::undo_next`].
+    /// Submits `undo` as the undo task of the task `id`, and returns the new task's id. The caller has already removed
+    /// its record. `not_before` and `pause` mean the same as in [`Self::undo_next`].
     pub(in crate::tasks) fn submit_undo(
         &mut self,
         id: TaskId,
@@ -241,24 +248,30 @@ impl Tasks {
         (not_before, pause): (ClusterTime, Duration),
         step: &mut Step<'_>,
     ) -> TaskId {
+        // Create the undo task, and pair it with the original task.
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
-        // The undo task of a closing task is retained at least as long as that task and its ancestors.
+        // The undo task of a closing task is retained (`keep`) at least as long as that task and its ancestors.
         let spec = TaskSpec { keep: undo.spec.keep.max(self.keep_of_closing(id)), ..undo.spec.clone() };
         let options = Options { submitter: self.submitter_of(id), ..undo.options.clone() };
         let by = self.record(&spec, plan.as_ref(), Some(&options.into()), step).task;
         self.undo.begin(id, Undoing { by, not_before });
+
         if self.workflows.is_closing(id) {
             // Tasks with the same `one_per` key run one at a time. The undo task must wait for the key of the closing
             // task, because another task may have taken that key while the closing task slept.
             let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
             self.add_limits(by, &key, undo.spec.priority);
         }
-        // After a restore or a recovery, the undo task is held for an operator if the original cluster may have run it,
-        // or may have continued the workflow (`is_inherited`). `in_doubt` has the marks for such uncertain tasks.
+
+        // After a restore or a recovery, it is unknown what the lost cluster did after the data was saved. `in_doubt`
+        // marks the tasks that this affects. The undo task waits for an operator's decision (the mark `Start`) in two
+        // cases: it must run at most once and the lost cluster may have run it, or it undoes a step of a workflow that
+        // the lost cluster may have continued (`is_inherited`).
         let may_have_run = self.in_doubt.has(InDoubtMark::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
         if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
             self.mark_in_doubt(by, InDoubtMark::Start);
         }
+        // The mark `Undo` of the original task is needed only while further undo tasks follow.
         if !self.has_undo_records(id) {
             self.in_doubt.settle_undo(id);
         }
@@ -340,7 +353,7 @@ pub(in crate::tasks) fn weight(undo: &TaskDefinition) -> u64 {
     2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Requirements::of_definition(undo).bytes()
 }
 
-/// In version 3, the wait before undoing an attempt that may still be running, because its task was cancelled or has
-/// timed out. A worker that is cut off from the cluster runs the attempt until its session has ended, which takes 15
-/// seconds in the slowest profile.
+/// In cluster version 3, the delay before undoing an attempt that may still be running, because its task was cancelled
+/// or has timed out. A worker that is cut off from the cluster runs the attempt until its session has ended, which
+/// takes 15 seconds in the slowest profile.
 pub(in crate::tasks) const UNDO_PAUSE: Duration = Duration::from_secs(20);

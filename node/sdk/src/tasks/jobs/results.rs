@@ -2,6 +2,9 @@
 //!
 //! Both are long polls, which `read_until` repeats. A *member* is a task of the job. A job is *closed* once it has all
 //! its tasks.
+//!
+//! The caller may itself be a task's handler. While it waits, it *lends* its slot: its worker may run another attempt
+//! there, such as a member of the job. Otherwise, waiting handlers could occupy all slots.
 
 use std::time::Duration;
 
@@ -110,15 +113,16 @@ async fn read_until<T, F: Future<Output = Result<T, Error>>>(
     awaited_task: impl Fn(&T) -> Option<TaskId>,
 ) -> Result<T, Error> {
     let slot = &calls.client.slot;
-    // A waiting handler lends its slot to other tasks, and must then say which task it waits for. Its first read is
-    // short, so that it learns that task in time.
+    // These are the durations of the first long poll and of the later ones. A handler that lends its slot must say
+    // which task it waits for, and learns that only from a response, so its first poll takes a few milliseconds. Other
+    // callers always use the long `SLICE`.
     let (mut next_wait, usual_wait) = if slot.can_lend() { (SHORT_WAIT, HANDLER_SLICE) } else { (SLICE, SLICE) };
     let reading = async {
         // The slot stays lent for as long as this guard lives.
         let mut _lent = None;
         loop {
-            // The first read does not wait if the job's id is unknown. Its response has the id, which distinguishes it
-            // from a job that takes its name during the wait.
+            // If the job is known only by its name so far, the read does not wait. Its response has the job's id, so
+            // that later reads cannot confuse the job with a new one that takes the same name.
             let wait = if calls.knows_id() { next_wait } else { Duration::ZERO };
             next_wait = usual_wait;
             match read(wait).await {
@@ -129,6 +133,7 @@ async fn read_until<T, F: Future<Output = Result<T, Error>>>(
             }
         }
     };
+    // This lends the slot even if no response arrives. The awaited task is not known here, hence `None`.
     slot.lend_during(None, reading).await
 }
 

@@ -1,8 +1,11 @@
-//! The master's view of the *blocked* tasks: tasks under limits that have returned their permits, because no worker can
-//! run them now (M5 in `docs/internals/rules.md`).
+//! The list of *blocked* tasks that the state gives to the master (M5 in `docs/internals/rules.md`).
 //!
-//! For example, waiting parents hold the memory that such a task needs. The task is then in none of the master's
-//! queues, so the master gets it from this list.
+//! A task under a limit takes a permit before it waits for a worker. Suppose that no worker can run it, because waiting
+//! parents hold the memory that it needs. The task then returns its permit, so that other tasks can use it, and is
+//! called blocked.
+//!
+//! A task without its permits is not in the queues from which the master assigns tasks. But the master must still
+//! reserve resources for it, so `WaitingTasks`, the master's view of the waiting tasks, includes this separate list.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -17,8 +20,8 @@ use crate::types::TaskId;
 /// The tasks that have no permits because no worker can run them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockedTasks {
-    /// The tasks by their kind, labels and resources. Only a task's record has its complete requirements, because its
-    /// depth can change.
+    /// The tasks, ordered by their kind, labels and resources. These keys do not track a task's depth, which can
+    /// change, so the complete requirements are read from `records`.
     tasks: OrdSet<(Arc<Requirements>, TaskId)>,
     /// A copy of the state's map of all task records, which shares its memory with the original. While such a copy
     /// exists, each change of a record is more expensive. So this is empty if no task is blocked.
@@ -44,7 +47,7 @@ impl WaitingTasks {
     /// Returns the first blocked task for each set of requirements that includes resources.
     pub fn blocked(&self) -> impl Iterator<Item = (QueuePosition, Requirements)> {
         let BlockedTasks { tasks, records } = &self.blocked;
-        // Each search jumps over the remaining tasks with the same requirements.
+        // The next entry after the greatest possible id is the first task with other requirements.
         let firsts = std::iter::successors(tasks.get_min(), move |(requirements, _)| {
             tasks.get_next(&(requirements.clone(), TaskId(u64::MAX)))
         });
@@ -56,8 +59,8 @@ impl WaitingTasks {
 
     /// Returns true if this task is blocked.
     pub fn is_blocked(&self, task: TaskId) -> bool {
-        // `limited` has all tasks with limits. `Paused` is the stage of a task that could take its permits, but that no
-        // worker can run, or whose kind is paused.
+        // `slot_bound.limited` has all tasks with limits. `Paused` is the stage of a task that could take its permits,
+        // but that no worker can run, or whose kind is paused.
         self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == PermitStage::Paused)
     }
 }

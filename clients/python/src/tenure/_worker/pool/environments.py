@@ -23,16 +23,19 @@ class Environments:
 
     def __init__(self, plan: Plan, processes: Processes) -> None:
         self._processes = processes
+        # The plan configures the pool: ``children`` is its usual number of processes, each with ``slots`` slots.
         self._limit = max(plan.children, min(plan.children * plan.slots, EXTRA_PROCESSES_MAX))
 
     def child_for(self, start: Start, *, is_suspect: bool) -> Child | None:
         """Return a process with the variables of an attempt. It is a new one if none has a free slot.
 
-        An attempt that has GPUs or is a suspect (see ``suspects.py``) gets a process that runs nothing else.
+        An attempt that has GPUs or is suspected of killing its process gets a process that runs nothing else.
+        Returns ``None`` if a new process cannot be started.
         """
         needs_idle_process = is_suspect or bool(start.gpu_ids)
 
         def fits(state: State) -> bool:
+            # ``State`` is the pool's record of one process, and ``runs`` holds its current attempts.
             has_room = not state.runs if needs_idle_process else self._processes.room(state) > 0
             return state.env == start.env and not state.is_retiring and has_room
 
@@ -43,9 +46,12 @@ class Environments:
         for child, state in self._usable_extra_processes():
             if not state.gpu_ids.isdisjoint(start.gpu_ids):
                 self._processes.retire(child, state)
+
+        # ``spare_until`` is the time at which an idle process ends, so the one that has been idle longest comes first.
         others = sorted(self._usable_extra_processes(), key=lambda pair: pair[1].spare_until)
         idle = [(child, state) for child, state in others if not state.runs]
-        for child, state in idle[: max(0, len(others) + 1 - self._limit)]:
+        excess = max(0, len(others) + 1 - self._limit)  # The new process counts, too.
+        for child, state in idle[:excess]:
             self._processes.retire(child, state)
         return self._processes.launch(env=start.env, gpu_ids=start.gpu_ids)
 
