@@ -146,8 +146,9 @@ pub enum ClusterChange {
         /// The reason.
         why: Refused,
     },
-    /// The master's decision about a task that had no id yet, and was named by a ticket, was applied. If the attempt
-    /// was granted, `Assigned` comes before this.
+    /// The master's decision about a task that had no id yet was applied. The master can grant a task in the log entry
+    /// that submits it, and then names it by a *ticket*, a reference to the submitting request. If the attempt was
+    /// granted, `Assigned` comes before this.
     Redeemed {
         /// The ticket that named the task in the decision.
         ticket: Ticket,
@@ -228,11 +229,12 @@ pub enum ClusterChange {
 }
 
 impl ClusterChange {
-    /// Returns true if this change lets its command admit further tasks that wait for a limit.
+    /// Returns true if this change raises the number of waiting tasks to which its command may give permits of limits.
     ///
-    /// `State::apply` counts these changes to decide how many tasks get their permits, and replicas of all releases
-    /// must get the same number. So a new variant may return true only if it is emitted by a command that earlier
-    /// releases cannot apply.
+    /// After each command, `State::apply` gives free permits to waiting tasks, which is called admitting them. To bound
+    /// that work, it admits a base number of tasks, and two more for each change for which this returns true. Replicas
+    /// of all releases must get the same number. So a new variant may return true only if it is emitted by a command
+    /// that earlier releases cannot apply.
     pub(super) fn earns_admissions(&self) -> bool {
         match self {
             Self::DeadLetter(_) | Self::Prioritized(_) | Self::Excused(_) => false,

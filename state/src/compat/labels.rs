@@ -1,7 +1,10 @@
 //! The forms in which cluster version 3 and its clients write facts about a task into labels, idempotency keys and
-//! keys.
+//! keys of the key-value store.
 //!
-//! Version 4 has typed fields for them ([`Options`], `reports`), and fills these fields when it receives the old forms.
+//! For example, version 3 has no field for the tenant of a task, so a client adds the label `tenure.tenant` to
+//! `TaskSpec::needs`, the labels that a worker must have. Version 4 has typed fields for such facts ([`Options`],
+//! `reports`). `recorded` fills these fields when a task arrives in the old forms, and `write_labels` converts in the
+//! other direction, for an old cluster. The functions after them build and parse the single forms.
 //!
 //! | fact | place | form |
 //! |---|---|---|
@@ -67,6 +70,7 @@ impl TaskDefinition {
     /// Returns the definition of a recorded task. If an old release has started a run of a schedule manually, the
     /// schedule's name is only in the task's `one_per` limit, as `NAME/schedule`.
     pub(crate) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
+        // This also reads the session, the schedule and the replayed task from the idempotency key.
         let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
         let manual_run_key = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
         options.schedule = options.schedule.or_else(|| manual_run_key?.strip_suffix(OVERLAP).map(str::to_owned));
@@ -118,8 +122,10 @@ pub(crate) fn recorded<'a>(
     if task.once_key.is_none() && !task.has_encoded_labels() {
         return (Cow::Borrowed(task), given);
     }
+    // An option that was given explicitly wins over the same fact in an old form.
     let options = given.or(options_in(task).into());
     if task.has_encoded_labels() {
+        // The conversion to a `TaskDefinition` removes the labels of the tenant and the trace.
         return (Cow::Owned(TaskDefinition::from(task.clone()).spec), options);
     }
     (Cow::Borrowed(task), options)
@@ -147,6 +153,7 @@ pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
     let implied = options_in(task);
     options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
     options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
+    // No option may be left, except for those whose loss changes nothing about the task in an old cluster.
     options.essential() == Options::new()
 }
 

@@ -101,12 +101,18 @@ pub struct Tasks {
     pins: Pins,
     undo: Undo,
     stopping: StoppingAttempts,
+    /// The links from finished tasks to their replays and retries.
     lineages: Lineages,
+    /// The hook tasks that have failed themselves.
     dead_hooks: DeadHooks,
+    /// The unmet dependencies of the tasks that can be replayed.
     unmet: UnmetNeeds,
+    /// The external workers that have run attempts.
     runners: Runners,
     reports: TaskReports,
+    /// The work that may already have been done before a restore or a recovery.
     in_doubt: InDoubtMarks,
+    /// The finished tasks whose submitter has confirmed the outcome, so that their records may be evicted early.
     acknowledged: Acknowledged,
     erased: ErasedTasks,
     uploads: Uploads,
@@ -166,6 +172,7 @@ impl Tasks {
             *self.records.counts();
         (summary.pending, summary.assigned) = (pending, assigned);
         summary.done = done + self.archive.count(TaskStage::Done);
+        // Cancelled tasks count as failed here. The archive has only done and cancelled tasks.
         summary.failed = failed + self.archive.count(TaskStage::Cancelled);
         (summary.results_recorded, summary.results_refused) = (results_recorded, results_refused);
         summary.attempts = attempts;
@@ -181,18 +188,22 @@ impl Tasks {
         self.records.counts().cancelled + self.archive.count(TaskStage::Cancelled)
     }
 
-    /// Adopts the rules of a cluster version that has just begun.
+    /// Adopts the rules of a cluster version that has just begun, and converts the stored data to them.
     pub(super) fn begin_version(&mut self, version: Version) {
         let earlier = std::mem::replace(&mut self.version, version);
         if earlier == Version::V8 && version > Version::V8 {
+            // Version 9 links each dead task to its replay. The existing replays are found by their idempotency keys.
             self.link_marked_replays();
         }
         if earlier < Version::V10 {
+            // From version 10 on, the sizes in `attachments` count against the quotas of prefixes.
             self.weigh_all_attachments();
         }
         if earlier == Version::V10 && version > Version::V10 {
+            // From version 11 on, a record does not expire while a failed undo task may still read its steps.
             self.keep_undone_values();
         }
+        // The size that is counted for a record depends on the version, so all sizes are computed again.
         self.weigh_for(version);
         self.permits.begin_version(version);
     }

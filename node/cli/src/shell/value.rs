@@ -76,8 +76,9 @@ impl ByteSource {
 /// longer.
 pub(crate) fn shown(bytes: &[u8]) -> Encoded {
     // JSON needs six bytes for a control character, except for common ones such as tabs and line ends.
-    let is_long = |byte: &&u8| byte.is_ascii_control() && !b"\t\r\n".contains(byte);
-    let is_plain = bytes.iter().filter(is_long).count() <= bytes.len() / 8;
+    let needs_long_escape = |byte: &&u8| byte.is_ascii_control() && !b"\t\r\n".contains(byte);
+    let is_plain = bytes.iter().filter(needs_long_escape).count() <= bytes.len() / 8;
+    // `encoded` uses base64 only for bytes that are not UTF-8, whereas `coded` always uses it.
     if is_plain { encoded(bytes) } else { coded(bytes) }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Suppose that n3 has the only copy of a command's output. Before n3 is removed, it *hands over* such files, so that
 //! another place has them. Its *backlog* is the files that remain. A hand-over may outlast a request, so it has a
-//! random id, the *round*, with which a client polls it.
+//! random id, the *round*, with which a client polls it. If files cannot be handed over, the backlog's `obstacle` says
+//! why.
 
 use std::time::{Duration, Instant};
 
@@ -28,10 +29,10 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: HandOverQuery) -> HandlerResult<HandOver> {
     let node = state.find(&node, Aim::Removal, &headers).await?.node;
     let round = query.round.unwrap_or_else(rand::random);
-    let (backlog, mut answer) = (state.backlog(node, round).await?, HandOver::default());
+    let Backlog { files, bytes, is_working, obstacle } = state.backlog(node, round).await?;
+    let mut answer = HandOver::default();
     (answer.node, answer.label, answer.round) = (node.to_string(), state.node.name_of(node), round);
-    Backlog { files: answer.files, bytes: answer.bytes, is_working: answer.is_working, obstacle: answer.obstacle } =
-        backlog;
+    (answer.files, answer.bytes, answer.is_working, answer.obstacle) = (files, bytes, is_working, obstacle);
     Ok(answer)
 }
 
@@ -40,6 +41,7 @@ impl HttpState {
     pub(super) async fn check_handed_over(&self, node: NodeId, round: Option<u32>) -> HandlerResult<()> {
         let (round, begin) = (round.unwrap_or_else(rand::random), Instant::now());
         let mut backlog = self.backlog(node, round).await?;
+        // This loop does not spin, because each poll waits at the node.
         while backlog.is_working && begin.elapsed() < WAIT {
             backlog = self.backlog(node, round).await?;
         }
@@ -67,12 +69,13 @@ impl HttpState {
     }
 
     /// Like [`Self::ask_to_hand_over`], after checking that the client may remove the node. If the node does not
-    /// respond, its last alarm supplies the number of files.
+    /// respond, the backlog has the number of outputs that only this node had, as it last reported through gossip.
     async fn backlog(&self, node: NodeId, round: u32) -> HandlerResult<Backlog> {
         admission::allow_write(&Operation::Roster(RosterChange::Remove(node)))?;
         Ok(self.ask_to_hand_over(node, round).await.unwrap_or_else(|why| {
             let is_alive = self.node.members().iter().any(|it| it.node == node && it.presence == Presence::Alive);
             let files = self.node.last_alarms(node).sole_outputs.map_or(0, u64::from);
+            // The missing response is no obstacle if the node is down and has reported no such outputs.
             Backlog { files, obstacle: (is_alive || files > 0).then_some(why), ..Backlog::default() }
         }))
     }

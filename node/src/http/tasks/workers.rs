@@ -14,9 +14,12 @@
 //!
 //! `complete`, `fail` and `suspend` take the same steps. They pass the outcome to the held attempt (`finish`), which is
 //! possible only once, so `is_new` is false for a repeated report. They then wait for the log (`await_verdict`), and
-//! build the response (`recorded`). In between, `before_answer` may delay the response; see `recent_exchanges`.
+//! build the response (`recorded`). In between, `before_answer` may delay the response: an older worker abandons its
+//! open poll when it gets that response, and must first have time to read the attempts that the poll has returned.
 //!
-//! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are too long.
+//! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are too long,
+//! and `given` decodes a field that is text or base64. `state.answer` awaits a call to the cluster and converts its
+//! error, and `state.in_time` applies the request's timeout.
 //!
 //! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
 
@@ -103,6 +106,7 @@ async fn poll(
         () = state.stopping.cancelled() => Vec::new(),
     };
     workers.touch(&id, admission::token())?;
+    // `has_offer` is true if another poll could get an attempt immediately.
     let has_more = prefetch && workers.has_offer(&id, Poll::default())?;
     let tasks = fetched.into_iter().map(polled).collect();
     Ok(PolledTasks { schema: Schema, tasks, has_more, is_leaving })
@@ -384,40 +388,43 @@ impl HttpState {
     /// Waits until the log has accepted or refused the result of an attempt, and returns the task. Returns immediately
     /// if no result is in flight.
     ///
-    /// Each read of the task waits for its end for a limited time. `pause` is that time for the first read, or `None`
-    /// if the worker has repeated its report. Callers pass a short time for a failure or a suspension, which rarely
-    /// ends the task.
+    /// It reads the task repeatedly, and each read returns when the task ends or after a limited time. `first_wait` is
+    /// that time for the first read, or `None` if the worker has repeated its report. Callers pass a short time for a
+    /// failure or a suspension, which rarely ends the task.
     async fn await_verdict(
         &self,
         headers: &HeaderMap,
         id: &str,
         attempt: Attempt,
         fence: Fence,
-        pause: Option<Duration>,
+        first_wait: Option<Duration>,
     ) -> Result<TaskView, Diagnostic> {
         let (client, begin) = (self.client(headers), Instant::now());
-        let (own_node, mut pause) = (self.node.identity().node, pause.unwrap_or_default());
+        let (own_node, mut read_wait) = (self.node.identity().node, first_wait.unwrap_or_default());
         loop {
-            let view = self.answer(client.wait(attempt.task, pause)).await?;
-            // The result is in flight as long as the task is assigned under this fencing token, and no worker runs the
-            // attempt any more.
+            let view = self.answer(client.wait(attempt.task, read_wait)).await?;
+            // The result is in flight as long as the task is assigned under this fencing token, and this node has
+            // passed an outcome on or does not have the attempt.
             let TaskState::Assigned { fence: current_fence, node, .. } = view.state else { return Ok(view) };
-            let runs = self.node.http_workers().runs(fence);
-            // If the worker still holds the attempt, it has moved to this node after it sent the result. The result has
-            // then reached no handler, and must be sent again.
-            let has_moved_here = runs && self.held(id, attempt, fence).is_some();
-            if current_fence != fence || (runs && !has_moved_here) {
+            let lacks_outcome = self.node.http_workers().runs(fence);
+            // If this worker holds an attempt that still lacks its outcome, the worker has moved to this node after it
+            // sent the result. The result has then reached no handler, and must be sent again.
+            let has_moved_here = lacks_outcome && self.held(id, attempt, fence).is_some();
+            // Nothing is in flight if a later attempt has begun, or if the attempt is here but not with this worker.
+            if current_fence != fence || (lacks_outcome && !has_moved_here) {
                 return Ok(view);
             }
+
             if node != own_node {
-                // The worker may have moved here. If it has not, it can still do so and send the result again.
+                // The log has the attempt at another node, so waiting makes sense only if the worker has moved here.
+                // Otherwise `touch` fails, and the worker can still move and send the result again.
                 self.node.http_workers().touch(id, admission::token())?;
             }
             if has_moved_here || begin.elapsed() >= client.call_timeout() {
                 let why = format!("the result of {attempt} was not recorded in time");
                 return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
             }
-            pause = Backoff::new(FAILURE_WAIT, DONE_WAIT).after(pause);
+            read_wait = Backoff::new(FAILURE_WAIT, DONE_WAIT).after(read_wait);
         }
     }
 

@@ -1,24 +1,26 @@
 //! The catalog: the replicated list of all bundles of the archive.
 //!
-//! A bundle is a set of archived tasks that share a file; `bundle` explains its phases. The catalog adds new tasks to
-//! open bundles, seals the bundles, and holds their content (the *frames*) until a quorum has stored them. It also
-//! orders the bundles by the time at which they are removed. A bundle is *guaranteed* until the retention periods of
-//! its tasks have passed. After that, the limits on the age and the size of the archive may remove it.
+//! Finished tasks move from memory to disk in *bundles*, each of which is one file. Suppose that `t42` is archived:
 //!
-//! A *team* is a prefix with a quota, and a *run* is a range of consecutive task ids in the index.
+//! 1. `admit` adds the task (an `Entrant`) to an *open* bundle. The catalog holds its encoded parts, the *frames*.
+//! 2. `seal` closes the bundle when it is full or old enough. The nodes then write its file.
+//! 3. `release` marks the bundle as *stored* once a quorum has the file, and drops the frames from memory.
+//! 4. The bundle is *guaranteed* until the retention periods of its tasks have passed. After that it is only
+//!    *retained*: the limits on the age and the size of the archive may remove it (`next_removal`).
+//!
+//! Throughout, `index` maps `t42` to its bundle. It stores *runs*, which are ranges of consecutive task ids.
 //!
 //! A bundle gets its *number* when it is opened, and its *serial number* when it is sealed. The two orders can differ,
-//! because several bundles are open at a time. In each ordered set of the `Catalog`, the second element is the number.
+//! because several bundles are open at a time: tasks with different retention periods need different bundles, and so
+//! does each *team*, which is a prefix with its own quota.
 //!
-//! A bundle is *open* while it accepts tasks, *sealed* once it accepts no more, and *stored* once a quorum has its
-//! file. `admit`, `seal` and `release` lead through these phases. An `Entrant` is a task that is about to be archived,
-//! and the *index* maps each task id to its bundle. In names, `retained` means a bundle that is kept beyond its
-//! guarantee. `put` and `take` update the sums and the ordered sets together with the table.
+//! The queries come first in this file, and the changes begin at `admit`. To change a bundle, the code removes it with
+//! `take` and adds it again with `put`. These two keep the sums and the ordered sets up to date.
 //!
 //! # Invariants
 //!
 //! * Every bundle has a task, and has frames exactly until it is stored.
-//! * The sums and the indexes are derived from the bundles, so a snapshot does not store them.
+//! * The sums and the ordered sets are derived from the bundles, so a snapshot does not store them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +40,8 @@ use crate::table::{Row as _, Table};
 use crate::types::{ClusterTime, TaskId};
 use crate::{TaskStage, earliest};
 
-/// The bundles of the archive, and the bundle of each task.
+/// The bundles of the archive, and the bundle of each task. In each ordered set, the second element is a bundle's
+/// number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub(super) head: Head,
@@ -226,6 +229,7 @@ impl Catalog {
         }
         let mut entrants = entrants.into_iter().peekable();
         while let Some(first) = entrants.peek() {
+            // Fill one bundle with the next tasks, for as long as it accepts them and has space.
             let mut bundle = self.take_open_for(first, teams, now);
             let mut frames = self.frames.remove(&bundle.number).unwrap_or_default();
             let is_full = |bundle: &Bundle| bundle.tasks >= TASKS_MAX || bundle.bytes >= bytes_max;
@@ -268,7 +272,7 @@ impl Catalog {
         self.bundles.clone().values().for_each(|bundle| self.charge(bundle, u64::strict_add));
     }
 
-    /// Adds a bundle to the sums of its team, or subtracts it.
+    /// Adds a bundle to the sums of its team, or subtracts it, depending on `apply`. Only a guaranteed bundle counts.
     fn charge(&mut self, bundle: &Bundle, apply: fn(u64, u64) -> u64) {
         if bundle.is_guaranteed {
             let disk = bundle.bytes.next_multiple_of(DISK_BLOCK_BYTES);
@@ -294,9 +298,8 @@ impl Catalog {
         if let Some(number) = self.open.iter().map(|(_, number)| *number).find(fits) {
             return self.take(number);
         }
-        if let Some(&(_, oldest)) =
-            self.open.get_min().filter(|_| self.open.len() >= OPEN_BUNDLES_MAX + 2 * teams.len())
-        {
+        let has_too_many_open = self.open.len() >= OPEN_BUNDLES_MAX + 2 * teams.len();
+        if has_too_many_open && let Some(&(_, oldest)) = self.open.get_min() {
             self.seal(oldest, now);
         }
         let number = self.head.next_bundle;
@@ -333,6 +336,7 @@ impl Catalog {
             self.edit_runs(run.place.bundle, |index| index.remove(run));
             *removed.entry(run.place.bundle).or_default() += (run.last.0 - run.first.0 + 1) as u32;
         }
+        // Put back each bundle that still has tasks, without the frames of the removed ones.
         for (number, count) in removed {
             let (mut bundle, frames) = (self.take(number), self.frames.remove(&number));
             bundle.tasks = bundle.tasks.saturating_sub(count);
@@ -358,7 +362,7 @@ impl Catalog {
         self.put(bundle);
     }
 
-    /// Adds a bundle to the table, the indexes and the sums.
+    /// Adds a bundle to the table, the ordered sets and the sums.
     pub(super) fn put(&mut self, bundle: Bundle) {
         let number = bundle.number;
         self.bytes += bundle.bytes;
@@ -381,7 +385,7 @@ impl Catalog {
         self.bundles.insert(&number, bundle);
     }
 
-    /// Removes a bundle from the table, the indexes and the sums, and returns it.
+    /// Removes a bundle from the table, the ordered sets and the sums, and returns it.
     pub(super) fn take(&mut self, number: u64) -> Bundle {
         let bundle = self.bundles.remove(&number).expect("the caller has found it");
         self.bytes -= bundle.bytes;

@@ -4,18 +4,23 @@ Suppose that one branch of a function waits for a signal, while another awaits a
 Suspending the attempt would cut that request off. So the engine of workflows reads private attributes of the event loop
 to decide whether the function can still make progress.
 
-Here, a *task* or *branch* is an asyncio task of that function. The ``resting`` tasks are the ones that wait in an
-operation such as a step. A task is *busy* if it runs or awaits something other than tasks, and *foreign* work is work
-outside of steps. A *join* is a wait for other tasks, as in ``gather``. A *sleep* is an ``asyncio.sleep``, and every
-other timer counts as a *timeout*.
+The public functions answer three questions:
 
-Attempts can share an event loop. The context variable ``CURRENT`` tells to which attempt a callback belongs, and
-``STEP`` is set if it belongs to the code of a step.
+* Is any code of the attempt ready to run (``activity_of``)?
+* Does the function have *foreign* work, which is work outside of steps (``has_foreign_work``)? In the example, the
+  asyncio task of the HTTP request is *busy*, because it awaits work of its own. The task that waits for the signal is
+  ``resting``: it waits in a step or a similar operation. A third task that only *joins* these two, as ``gather`` does,
+  is neither. Timers count, too: those of ``asyncio.sleep``, and all others, which are taken for timeouts.
+* Which tasks race with each other in an ``as_completed`` or a ``wait`` (``is_racing``, ``rivals_of``)?
+
+In this file, *task* and *branch* both mean an asyncio task of the function. ``state.steps.root`` is the task that runs
+the function itself, and ``state.host.asyncio_tasks`` returns the tasks that it has started. Attempts can share an event
+loop, so the context variable ``CURRENT`` tells to which attempt a callback belongs. ``STEP`` is set if the callback
+belongs to the code of a step.
 
 In ``asyncio``, a *handle* is a scheduled callback. A loop keeps the handles that are ready to run in ``_ready``, and
-its timers in ``_scheduled``. A task keeps the future that it awaits in ``_fut_waiter``. From ``stacks.py``,
-``calls_of`` yields the frames of a task's nested coroutines, and ``callbacks_of`` the callbacks of a future, each with
-its context. ``state.steps.root`` is the task that runs the function itself.
+its timers in ``_scheduled``. A task keeps the future that it awaits in ``_fut_waiter``. Our ``calls_of`` yields the
+frames of a task's nested coroutines, and ``callbacks_of`` the callbacks of a future, each with its context.
 """
 
 from __future__ import annotations
@@ -48,15 +53,15 @@ class Activity(enum.IntEnum):
     TIMEOUT = enum.auto()
 
 
-def activity_of(attempt: Attempt, turn: int) -> Activity:
+def activity_of(attempt: Attempt, iteration: int) -> Activity:
     """Return the kind of work that is ready in the event loop.
 
-    If the loop does not expose its queue, the function is assumed to be working for the first few turns. ``turn``
-    counts the iterations of the loop for which the caller has waited.
+    If the loop does not expose its queue, the function is assumed to be working for the first ``TURNS`` iterations.
+    ``iteration`` counts the iterations of the loop for which the caller has waited.
     """
     ready = getattr(asyncio.get_running_loop(), "_ready", None)
     if ready is None:
-        return Activity.FUNCTION if turn < TURNS else Activity.NONE
+        return Activity.FUNCTION if iteration < TURNS else Activity.NONE
     activity = Activity.NONE
     for handle in ready.copy():
         if handle._context.get(CURRENT) is not attempt or handle.cancelled():
@@ -82,7 +87,8 @@ def has_busy_branch(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) ->
     state = state_of(attempt)
     others = {task for task in (state.steps.root, *state.host.asyncio_tasks(attempt)) if task and task not in resting}
     busy = set(filter(_is_busy, others))
-    # A task that only queues behind a resting one, for example at a semaphore, cannot continue (see `stacks.py`).
+    # A task that only queues behind a resting one, for example at a semaphore, cannot continue. `without_queued`
+    # removes such tasks from `busy`. It also gets the tasks that are not busy, because they may hold locks, too.
     return bool(busy and without_queued(busy, resting, others - busy))
 
 
@@ -149,7 +155,8 @@ def _ends_sleep(timer: Any) -> bool:
 def _is_busy(task: asyncio.Task[Any]) -> bool:
     """Return true if a task runs or awaits work of its own, rather than only other tasks."""
     awaited = getattr(task, "_fut_waiter", None)
-    # The code of a step may leave a task behind, such as the reader of a connection.
+    # The code of a step may leave a task behind, such as the reader of a connection. That is not the function's work.
+    # Such a task has `STEP` set in the context of the callback that will wake it.
     if task.done() or any(context.get(STEP) for _, context in callbacks_of(awaited)):
         return False
     return awaited is None or not (_is_join(awaited) or _is_in_join(task))

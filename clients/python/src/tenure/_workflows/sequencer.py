@@ -4,38 +4,38 @@ Suppose that a function takes the faster of the steps ``north`` and ``south``, a
 both outcomes are stored and available immediately, but ``south`` must win again. So the cluster numbers the steps in
 the order in which they end, and the sequencer passes the outcomes to the function in that order.
 
-An *operation* is one call of a step, a sleep or another wait, and its *number* is the position of its step in that
-order. Each operation waits for its *turn* before it returns, and at a *gate* before it begins work that has no stored
-outcome. Whenever the function is at rest, meaning that none of its code is ready to run, the sequencer takes one of
-these actions:
+The basic rule
+--------------
 
-* It gives the turn to the open operation with the lowest number. If a lower number is unknown, it reads that first.
-* If no open operation has an outcome, it opens the gates. So the loser of a race does not run in a later attempt. Waits
-  for the same signal pass one after the other, so they take the signals in the order in which they began.
+An *operation* is one call of a step, a sleep or another wait. It is *open* from its call until it returns or raises.
+Its *end number* is the position of its step in the order of the ends. An operation stops for the sequencer at two
+points: at a *gate* before it begins work that has no stored outcome, and for its *turn* before it returns an outcome.
+``Operations.release`` lets it continue from either.
 
-An operation that only starts a step, and returns a handle in place of an outcome, has no number, and comes before all
-others. It passes no gate, because an attempt that delayed it could see another order than the attempts that find it
-stored. A call of ``patched`` also comes first. If its result is false, it returns immediately, so that the code after
-it keeps its place in the order.
+``_run`` waits until none of the function's code is ready to run (``_until_rest``), and then takes one action
+(``_take_action``). Read these three methods first. There are two main actions:
 
-Steps that a deployment has added in front of stored steps come before the outcomes that would overtake those stored
-steps (``deployments.py``). An operation that has lost a race is *held* until it loses that race again (``races.py``).
+* Give the turn to the open operation with the lowest end number, here ``south``. The function then *reacts* to that
+  outcome until it is at rest again, for example by cancelling ``north``, which makes ``north`` a loser of the race.
+* If no open operation has an outcome, open the gates. New work comes last so that the loser of a race is cancelled
+  before it can run in a later attempt.
 
-Further terms:
+Special cases
+-------------
 
-* An operation is *open* from its call until it returns or raises. It is *parked* while its step is not ready.
-* A *branch* is an asyncio task of the function. It is *busy* if it does work outside of steps, such as an
-  ``asyncio.sleep``. The duration of such work differs in each attempt.
-* The *reaction* to an outcome is what the function does after it has received that outcome, for example cancelling
-  the losers of a race.
-* To *waive* a stored race is to stop requiring that this attempt repeats it.
-* The *ending* is the exception that will end the attempt, such as a suspension. ``Operations.abort`` sets it, and
-  ``Operations.release`` lets an operation continue.
-* The *logical time* is the counter ``Operations.changes``, which grows whenever an operation changes its state.
+* An operation that only starts a step, and returns a handle in place of an outcome, has no end number, and comes before
+  all others. It passes no gate, because an attempt that delayed it could see another order than the attempts that find
+  it stored. A call of ``patched``, which asks whether the task takes a new code path, also comes first. If its result
+  is false, it returns immediately, so that the code after it keeps its place in the order.
+* A deployment of new code may add a step in front of ``south``. The stored outcome of ``north`` must then not overtake
+  ``south`` while the added step runs (``_candidates``).
+* The losers of a race are stored with its winner. Later attempts hold them back until they have lost again
+  (``_held_losers``), and pause the task if the race gets another winner.
+* A *branch*, which is an asyncio task of the function, may be *busy* with work outside of steps, such as an
+  ``asyncio.sleep``. Such work takes a different time in each attempt. So the sequencer waits for it only for a limited
+  time, and *waives* a stored race in which it takes part: this attempt need not repeat that race.
 
-``_run`` alternates between ``_until_rest`` and ``_take_action``. The latter leaves out the held operations, picks the
-candidate with the lowest ``_rank``, and then waits or calls ``_give_turn`` or ``_open_gates``. The methods
-``_awaits_…`` only test for a reason to wait, whereas the coroutines ``_await_…`` do the waiting.
+``Operations.abort`` ends the attempt with an exception, such as a suspension, which is then in ``state.ending.error``.
 """
 
 from __future__ import annotations
@@ -76,13 +76,14 @@ class Sequencer:
         self._races = operations.races
         self._open: set[Operation] = set()
         self._task: asyncio.Task[None] | None = None
-        #: The times at which delays end, by their reasons: a cancelled operation, a stored step or a missing number.
+        #: The deadlines of ``_may_delay``, by what is awaited: a cancelled operation, a step's name or an end number.
         self._delays: dict[Operation | str | int, float] = {}
         #: True while the function reacts to an outcome. Each attempt repeats a cancellation that happens meanwhile.
         self.is_reacting = False
         #: The reaction to the last outcome with a number.
         self._reaction: Reaction | None = None
-        #: The logical time of the last change before an idle period, and the real time at which that period began.
+        #: The value of the counter ``Operations.changes`` during an idle period, and the time at which that period
+        #: began. The counter grows whenever an operation changes its state, which ends the period.
         self._idle_since = -1, 0.0
 
     def add(self, operation: Operation) -> None:
@@ -102,13 +103,16 @@ class Sequencer:
         ``continues`` is true if the function has not cancelled the operation, so that it may still return.
         """
         reaction, name = self._reaction, operation.name
+        # `began` is a value of the counter `Operations.changes`, so a greater value means later.
         if reaction is None or operation.began > reaction.began:
             return
+        # `ordered_by` names the step whose outcome the operation returns. It is None if it returns a handle.
         is_outcome_outstanding = operation.ordered_by and name not in self._races.received
         if is_outcome_outstanding:
-            # The value is true if the loser may still return to the function. That always holds for the result of a
-            # handle, which is not `is_new`, because the function may await it again.
-            reaction.losers[name] = not operation.is_new or (continues and reaction.losers.get(name, True))
+            # An operation that is not `is_new` awaits the handle of an earlier step, which the function may await
+            # again. Any other loser may return only if it has never been noted as cancelled.
+            may_still_return = not operation.is_new or (continues and reaction.losers.get(name, True))
+            reaction.losers[name] = may_still_return
 
     def note_race_losers(self, *, may_pause: bool = True) -> None:
         """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
@@ -119,9 +123,10 @@ class Sequencer:
             for rival in reaction.rivals:
                 self.note_loser(rival, continues=True)
             reaction.rivals = []
-        for operation in self._open if self.is_reacting else ():
-            if operation.is_cancel_requested:
-                self.note_loser(operation)
+        if self.is_reacting:
+            for operation in self._open:
+                if operation.is_cancel_requested:
+                    self.note_loser(operation)
         if (pause := self._races.decide(reaction)) and may_pause:
             self._operations.abort(pause)
 
@@ -135,6 +140,7 @@ class Sequencer:
     async def _until_rest(self) -> None:
         """Yield to the event loop until the function has nothing ready to run."""
         for iteration in range(ITERATIONS_MAX):
+            # Before Python 3.11, a task shows its cancellation only until it runs again, so each iteration checks.
             if sys.version_info < (3, 11) and self.is_reacting:
                 for operation in self._open:
                     operation.look_for_cancellation()
@@ -146,6 +152,8 @@ class Sequencer:
             elif activity is Activity.NONE or (activity is Activity.STEP and iteration >= TURNS):
                 break
             await asyncio.sleep(0)
+
+        # The reaction is complete. Every attempt repeats its cancellations, so they are marked as "in order".
         if self.is_reacting:
             for operation in self._open:
                 operation.is_cancelled_in_order |= operation.is_cancelling
@@ -158,6 +166,7 @@ class Sequencer:
         reaction = self._reaction
         if reaction is None or reaction.task is None or not self._races.losers_to(reaction.winner):
             return
+        # `tasks()` are the branches that are inside an operation.
         if not reaction.task.done() and reaction.task not in self._operations.tasks():
             self._waive_if_busy(reaction.winner)
 
@@ -167,40 +176,53 @@ class Sequencer:
             self._operations.release(*self._open)
             await self._until_change()
             return
+
         held = self._held_losers()
         if not (candidates := self._candidates(held)):
+            # Only losers of stored races could continue, and their winners have not returned.
             await self._await_winner(min(held, key=self._rank).name)
             return
+
         operation = min(candidates, key=self._rank)
-        order = self._rank(operation)[0]
-        # An infinite order means that no candidate has an outcome.
-        gated = [it for it in candidates if it.is_at_gate] if order == inf else []
-        if order == inf and not gated:
-            # `_candidates` returns `_open` itself unless it has narrowed the choice.
+        end_number = self._rank(operation)[0]
+        no_outcome_is_known = end_number == inf
+        gated = [it for it in candidates if it.is_at_gate] if no_outcome_is_known else []
+        if no_outcome_is_known and not gated:
+            # There is nothing to release. `_candidates` returns `_open` itself unless it has narrowed the choice.
             await (self._idle() if candidates is self._open else self._await_added_steps())
-        elif self._awaits_cancellation() or self._awaits_earlier_step(order):
+        elif self._must_wait_for_cancellation() or self._must_wait_for_earlier_step(end_number):
             await self._until_change(CHECK_INTERVAL)
         elif gated:
             await self._open_gates(gated)
-        # The attempt knows the steps of all numbers up to `complete_through`.
-        elif self._records.complete_through < order and any(self._rank(it)[0] == inf for it in self._open):
-            # An operation without a known outcome may have ended earlier, and would then have to return first.
+        elif self._may_overtake_unknown_outcome(end_number):
             await self._read_missing_end_numbers()
         else:
             await self._give_turn(operation)
 
+    def _may_overtake_unknown_outcome(self, end_number: float) -> bool:
+        """Return true if an open operation without a known outcome may have ended before this end number."""
+        # The attempt knows the steps of all end numbers up to `complete_through`.
+        return self._records.complete_through < end_number and any(self._rank(it)[0] == inf for it in self._open)
+
     def _held_losers(self) -> set[Operation]:
         """Return the losers of stored races that would otherwise return or run before they have lost again."""
+        # These could run or return next. `orders` has the end number of each step that is known to have ended.
         ready = (it for it in self._open if it.ordered_by and (it.is_at_gate or it.ordered_by in self._records.orders))
+        # `is_closed` means that the function has ended, so that no race can be repeated any more.
         return set() if self._operations.is_closed else {it for it in ready if self._races.winner_over(it.name)}
 
     def _candidates(self, held: set[Operation]) -> Collection[Operation]:
-        """Return the open operations, or only the added ones if the next outcome would overtake a stored step."""
+        """Return the open operations that may continue next, which the ``held`` ones may not."""
         candidates: Collection[Operation] = self._open
         if held:
-            # The held operations must not depend on a wait, which may take a year and may belong to another branch.
+            # Sleeps and waits for signals that have no outcome are left out, too. They may take a year and may belong
+            # to another branch, so they are no reason to keep waiting for the winners of the held operations.
             others = self._open - held
             candidates = [it for it in others if self._rank(it)[0] < inf or it.kind not in ("sleep", "signal")]
+
+        # The next outcome may overtake a stored step that ended earlier, but that this attempt has not reached
+        # (`skipped`). Operations that a deployment has added since may lead to that step, so only they may continue.
+        # One of them may in turn overtake a stored step, hence the loop.
         while candidates and (first := min(candidates, key=self._rank)).ordered_by in self._records.orders:
             skipped = self._operations.deployments.skipped_by(first.ordered_by)
             if not (added := skipped and self._operations.deployments.added_since(skipped, candidates)):
@@ -211,18 +233,23 @@ class Sequencer:
     async def _await_winner(self, loser: str) -> None:
         """Pause the task for a held operation, unless work outside of steps may still lead to its winner."""
         is_busy = self._has_busy_branch()
-        if self._awaits_cancellation() or (is_busy and self._may_delay(loser, DELAY_MAX)):
+        if self._must_wait_for_cancellation() or (is_busy and self._may_delay(loser, DELAY_MAX)):
             await self._until_change(CHECK_INTERVAL)
         elif is_busy and (
             gated := [it for it in self._open if it.is_at_gate and it.ordered_by not in self._records.orders]
         ):
-            # Unchanged code may take this long, too. A loser is held again as soon as it has an outcome.
+            # The delay has passed, but a slow branch does not prove that the code has changed. So the operations
+            # without an outcome may begin, even losers. A loser is held again as soon as it has an outcome.
             await self._open_gates(gated)
         else:
             self._operations.abort(pause_for_loser(loser, self._races.winner_over(loser)))
 
     async def _open_gates(self, gated: Collection[Operation]) -> None:
-        """Let these operations begin their new work. If it precedes stored steps, request a deployment marker."""
+        """Let these operations begin their new work.
+
+        New work in front of stored steps shows that a deployment has changed the code. That fact must be stored first,
+        so that later attempts recognise these steps as added.
+        """
         if not (gated := {*gated} - self._queued_waits()):
             await self._until_change()
             return
@@ -234,7 +261,10 @@ class Sequencer:
         await asyncio.sleep(0)
 
     def _queued_waits(self) -> set[Operation]:
-        """Return the new waits that accept the same signal as an earlier one which the cluster does not have yet."""
+        """Return the new waits that accept the same signal as an earlier one which the cluster does not have yet.
+
+        They stay at their gates, so that the waits take the signals in the order in which they began.
+        """
         queued: set[Operation] = set()
         claimed: set[str] = set()
         # `sources` are the names of the signals that a wait accepts.
@@ -246,12 +276,14 @@ class Sequencer:
         return queued
 
     async def _await_added_steps(self) -> None:
-        """Wait for the added operations. If they are parked, the task sleeps, and holds the other outcomes back."""
+        """Wait for the operations that a deployment has added, or suspend the attempt if nothing in it can continue."""
         operations = self._operations
+        # An operation is `parked` while it waits for the cluster to end its step. All other open ones are `active`.
         is_only_waiting = operations.parked and all(it.awaits_turn or it.is_at_gate for it in operations.active.copy())
         if not is_only_waiting:
             await self._until_change()
         elif has_foreign_work(self._operations.attempt, self._operations.tasks()):
+            # A suspension would cut off a timer or a busy branch.
             await self._until_change(CHECK_INTERVAL)
         else:
             self._operations.abort(self._operations.suspension())
@@ -264,6 +296,8 @@ class Sequencer:
             return
         if self._idle_since[0] != self._operations.changes:
             self._idle_since = self._operations.changes, now()
+
+        # Schedule a check just before each pending timeout of the function expires.
         loop = asyncio.get_running_loop()
         checks = [
             loop.call_at(it.when() - TIMEOUT_CHECK_LEAD, self._note_timeout, it)
@@ -279,9 +313,11 @@ class Sequencer:
     def _note_timeout(self, timer: asyncio.TimerHandle) -> None:
         """Note that the function is about to give up on a step after a timeout, which no later attempt can repeat."""
         attempt = self._operations.attempt
+        # A timeout that limits other work, such as a call of `run_in_executor`, does not concern a step.
         if not self._open or timer.cancelled() or limits_foreign_future(attempt, timer):
             return
-        # A timeout beside a busy branch may belong to the work of that branch.
+        # A timeout beside a busy branch may belong to the work of that branch. Otherwise, `timed_out` pauses the task
+        # if the function begins a new step before it has received another outcome.
         if not self._has_busy_branch():
             self._operations.timed_out = min(self._open, key=lambda it: it.began).name
 
@@ -307,28 +343,31 @@ class Sequencer:
 
     def _begin_reaction(self, winner: Operation, step: str) -> None:
         """Begin the reaction to the outcome of ``step``, so that the operations which lose to it are noted."""
+        # The function has not reached some stored steps that ended before this one, so stop waiting for them.
         self._operations.deployments.pass_over(step)
         self._reaction = None
+        # The end number is 0 if the step ended before cluster version 10. Its races cannot be repeated.
         if self._records.orders[step]:
             rivals = sorted(rivals_of(winner, self._open), key=lambda it: it.began)
             self._reaction = Reaction(step, winner.task, self._operations.changes, rivals)
         if (losers := self._races.losers_to(step)) and not {it.name for it in self._open}.issuperset(losers):
-            self._waive_if_busy(step)  # The branch of a loser may still be on its way there.
+            # A stored loser is not open yet. If a busy branch delays it, it cannot lose to this outcome again.
+            self._waive_if_busy(step)
 
     def _waive_if_busy(self, winner: str) -> None:
         """Give up on repeating a race if work outside of steps takes part, because its timing differs each time."""
         if self._has_busy_branch():
             self._races.waive(winner)
 
-    def _awaits_cancellation(self) -> bool:
+    def _must_wait_for_cancellation(self) -> bool:
         """Return true while a cancelled step cleans up. In a later attempt, that step ends immediately."""
         unwinding = (it for it in self._open if it.is_cancelled_in_order and it.is_cancelling)
         # A list, and not a generator, so that the delay begins for each of these operations.
         return any([self._may_delay(it, DELAY_MAX) for it in unwinding])
 
-    def _awaits_earlier_step(self, order: float) -> bool:
+    def _must_wait_for_earlier_step(self, end_number: float) -> bool:
         """Return true while a busy branch may still reach a stored step that has ended before this number."""
-        names = [record["name"] for record in self._records.unreached(self._operations.names, before=order)]
+        names = [record["name"] for record in self._records.unreached(self._operations.names, before=end_number)]
         if not names or self._operations.is_closed or not self._has_busy_branch():
             return False
         if self._may_delay(name := names[0], DELAY_MAX):

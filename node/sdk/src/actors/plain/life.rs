@@ -4,6 +4,10 @@
 //! ractor runs the application's actor, and does not tell a sender what has become of a message. The host must know
 //! that: if the instance ends, a message that it has not taken can go to the next instance, while any other message may
 //! have had an effect. So the wrapper around the actor's callbacks records here what happens.
+//!
+//! The host passes one message at a time with `hand_over`, and gets a `MessageInFlight` that will tell the outcome. The
+//! wrapper calls `on_handler` whenever the actor begins to handle any message, and `close` is called when the instance
+//! ends. Both pass that event on to the `MessageInFlight`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -31,7 +35,7 @@ pub(in crate::actors) struct ActorLifecycle {
     pub(in crate::actors) ending: Notify,
     /// The error that has ended the instance. It is locked during each callback.
     pub(super) failure: tokio::sync::Mutex<Option<String>>,
-    /// True if `post_stop` has succeeded.
+    /// True if the instance has stopped gracefully, which means that `post_stop` has succeeded.
     pub(super) has_stopped_in_order: AtomicBool,
     /// The [depth](protocol::sharding::Callers::depth) of its last message: how deeply the calls in that message's
     /// batch are nested. A call from outside an actor has depth zero.
@@ -77,9 +81,12 @@ impl ActorLifecycle {
         self.has_stopped_in_order.load(Ordering::Acquire)
     }
 
-    /// Gives the instance a message by calling `send`. No handler begins meanwhile. `mark` puts a marker into the
-    /// mailbox before and after the message. From these markers, the returned `MessageInFlight` finds out whether the
-    /// instance has taken the message.
+    /// Gives the instance a message by calling `send`. No handler begins meanwhile. `send` returns false if the
+    /// mailbox has refused the message.
+    ///
+    /// `mark` puts a marker, a dummy call that ractor drops when its turn comes, into the mailbox before and after the
+    /// message. The instance may have seen the message only if a handler begins after the first marker was dropped, and
+    /// has handled it once the second one is dropped.
     pub(in crate::actors) fn hand_over(
         &self,
         actor: &ActorCell,
@@ -101,13 +108,15 @@ impl ActorLifecycle {
     }
 
     /// Notes that the instance takes no more messages. `has_mailbox` is false if ractor may have dropped the mailbox.
+    /// The markers are then dropped with it, so the second marker does not prove that the message was handled.
     pub(in crate::actors) fn close(&self, has_mailbox: bool) {
         let mut intake = self.intake.lock();
         intake.is_closed = true;
         intake.handover.take().into_iter().for_each(|handover| handover.on_end(has_mailbox));
     }
 
-    /// Waits for the reply to a call that was `passed` to the instance, or returns the reason why there is none.
+    /// Waits for the reply to a call, or returns the reason why there is none. `passed` is the result of giving the
+    /// call to the instance: an error if, for example, the message could not be decoded.
     pub(in crate::actors) async fn reply(
         self: Arc<Self>,
         passed: Result<(), ActorFailure>,

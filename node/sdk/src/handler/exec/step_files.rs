@@ -4,6 +4,15 @@
 //! calls just read it, and the cluster does not record reads. So a marker file in the attempt's directory detects the
 //! second use of a name. The marker is locked while the step runs, and gets a nonzero length once the step has
 //! finished. A step that fails or is killed leaves its name free.
+//!
+//! The step's command may write *effects*, changes to keys and counters, as JSON lines into the file that
+//! `TENURE_EFFECTS` names. Each step gets its own such file, in a temporary directory.
+//!
+//! When its disk is short of space, the node may empty the files in the attempt's directory, which would silently drop
+//! effects. So the directory has a sentinel file, which the node removes first. `is_intact` checks that it still
+//! exists.
+//!
+//! This file also declares the environment variables through which `tenure step` and commands learn their context.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -38,8 +47,8 @@ pub const PRIVATE_DIRECTORY: &str = "TENURE_PRIVATE_DIRECTORY";
 pub struct StepFiles {
     marker: File,
     directory: TempDir,
-    /// A file that the node removes when it empties the attempt's other files to free disk space.
-    intact: Option<PathBuf>,
+    /// The sentinel file in the attempt's directory, if this process can reach it.
+    sentinel: Option<PathBuf>,
 }
 
 impl StepFiles {
@@ -50,18 +59,20 @@ impl StepFiles {
     /// If a file cannot be created.
     #[doc(hidden)]
     pub fn claim(name: &str) -> io::Result<Option<Self>> {
-        // A process in a container, or one of another user, does not reach the directory of the attempt.
+        // This variable, `TENURE_WAITING`, has the path of the sentinel file, and so leads to the attempt's directory.
+        // A process in a container, or one of another user, does not reach that directory.
         Self::beside(std::env::var_os(waiting::VARIABLE).map(PathBuf::from).filter(|path| path.exists()), name)
     }
 
-    /// Does the work of `claim`. `intact` is a file in the attempt's directory. Without it, the files go into a
+    /// Does the work of `claim`. The files go into the directory of `sentinel`. Without it, they go into a new
     /// temporary directory, and a repeated name is not detected.
-    fn beside(intact: Option<PathBuf>, name: &str) -> io::Result<Option<Self>> {
-        let shared = intact.as_deref().and_then(Path::parent);
-        let directory = shared.map_or_else(TempDir::new, TempDir::new_in)?;
-        let Some(marker) = marker(&shared.unwrap_or(directory.path()).join(MARKERS), name)? else { return Ok(None) };
+    fn beside(sentinel: Option<PathBuf>, name: &str) -> io::Result<Option<Self>> {
+        let attempt_directory = sentinel.as_deref().and_then(Path::parent);
+        let directory = attempt_directory.map_or_else(TempDir::new, TempDir::new_in)?;
+        let markers = attempt_directory.unwrap_or(directory.path()).join(MARKERS);
+        let Some(marker) = marker(&markers, name)? else { return Ok(None) };
         File::create(directory.path().join(spare::EFFECTS))?;
-        Ok(Some(Self { marker, directory, intact }))
+        Ok(Some(Self { marker, directory, sentinel }))
     }
 
     /// Returns the path of the file for the effects of the step.
@@ -78,6 +89,7 @@ impl StepFiles {
     /// The message for the user.
     #[doc(hidden)]
     pub fn effects(&self) -> Result<Vec<Value>, String> {
+        // `written` reads the whole file, and fails if it is too long.
         let text = written(&self.effects_path()).map_err(|error| format!("TENURE_EFFECTS is not readable: {error}"))?;
         let lines = (1_u64..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
         let parse = |(number, line): (u64, &str)| {
@@ -90,7 +102,7 @@ impl StepFiles {
     #[doc(hidden)]
     #[must_use]
     pub fn is_intact(&self) -> bool {
-        self.intact.as_deref().is_none_or(Path::exists)
+        self.sentinel.as_deref().is_none_or(Path::exists)
     }
 
     /// Keeps the name in use for the rest of the attempt.

@@ -7,7 +7,9 @@
 //! The children of a workflow's step are also stored as a job. Such a job is *owned* by the workflow's task, and
 //! clients cannot change it. The *phase* of a member is the state of its task, as the job counts it.
 //!
-//! This file has the tables and their indexes.
+//! This file has the tables and their indexes, and `change_job`, where a client's operations enter. A job has two rows:
+//! its record (`Job`), with the name and the settings, and its `Status`, with the counts. Work that no request does
+//! directly, such as cancelling or removing many members or expiring the job, happens in later *maintenance steps*.
 //!
 //! | module | subject |
 //! |---|---|
@@ -225,8 +227,10 @@ impl Jobs {
         // A client's job and the job of a workflow's step can have the same name. The client's job is meant, unless the
         // request has the id of the other one, or no job of a client has the name.
         let owned = self.owned.get(job.name.as_str()).copied();
-        let named = owned.filter(|_| owned == job.id).or_else(|| self.names.get(job.name.as_str()).copied());
-        let id = named.or(owned).ok_or(Refused::NotFound)?;
+        let owned_with_this_id = owned.filter(|_| owned == job.id);
+        let preferred = owned_with_this_id.or_else(|| self.names.get(job.name.as_str()).copied());
+        let id = preferred.or(owned).ok_or(Refused::NotFound)?;
+        // A request with another id means an earlier job that had this name.
         require(job.id.is_none_or(|known| known == id), RefusalCode::JOB_REPLACED, 0).map(|()| id)
     }
 
@@ -293,6 +297,7 @@ impl Jobs {
         if let Some((time, _)) = status.next_maintenance(&self.records[&id]) {
             self.due.remove(&(time, id));
         }
+        // Subtract the job's size from the sums in `sizes`.
         self.count_job(id, &status, |sum, bytes| *sum -= bytes);
         self.room.remove(&id);
         for awaited in self.records[&id].awaited.keys() {
@@ -304,6 +309,7 @@ impl Jobs {
         status
     }
 
+    /// Stores the status of a job, adds the job to the indexes and sums that depend on it, and marks it as changed.
     fn store_status(&mut self, id: JobId, status: Status) {
         let job = &self.records[&id];
         if let Some((time, _)) = status.next_maintenance(job) {
@@ -321,5 +327,5 @@ impl Jobs {
 }
 
 /// The number of members that one command cancels, retries, prioritizes or removes. A longer command would delay
-/// heartbeats (F28).
+/// heartbeats (F28 in `docs/internals/rules.md`).
 const PORTION: usize = 1_024;

@@ -60,8 +60,8 @@ impl LimitAccount {
 
     /// Returns the end of the window, if tasks may be waiting for it.
     pub(super) fn awaited_window_end(&self, version: Version) -> Option<ClusterTime> {
-        // From version 9 on, the last start may be reserved for a task that collects its permits (see `several`). So
-        // other tasks may already be waiting when one start is left.
+        // From cluster version 9 on, a limit may reserve one start for a task that still waits for the permits of its
+        // other limits. So other tasks may already be waiting for the next window when one start is left.
         let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
         self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
     }
@@ -90,18 +90,20 @@ impl LimitAccount {
         self.limit.map_or(0, |limit| fingerprint(Tag::Limit, &(name, limit, self.window)))
     }
 
+    /// Returns the limit and its counts as a client sees them.
     pub(super) fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
-        // From version 9 on, other tasks can take the permit of an admitted task. So a permit is shown as taken only
-        // after the grant.
+        // Before cluster version 9, the view counts admitted tasks as if they had started. From version 9 on, other
+        // tasks can take the permit of an admitted task, so it counts only once the task is granted to a worker.
         let shown_queued = if version < Version::V9 { self.queued } else { 0 };
-        let taken = self.taken - self.queued + shown_queued;
+        let running = self.taken - self.queued;
+        let taken = running + shown_queued;
         let window = self.window.filter(|window| now < window.end);
-        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| shown_queued);
+        let queued_starts = self.limit.and_then(|limit| limit.rate).map_or(0, |_| shown_queued);
         LimitView {
             name: name.to_owned(),
             limit: self.limit,
             taken,
-            started: started + window.map_or(0, |window| u64::from(window.starts)),
+            started: queued_starts + window.map_or(0, |window| u64::from(window.starts)),
             renewed: window.map(|window| window.end),
             waiting: self.named.saturating_sub(taken),
         }
