@@ -4,6 +4,11 @@
 //! a message to the actor `cart-7`, a sender looks up the host here, in a table that it has built from the state. A
 //! shard is *moving* if its grant is revoked: the holder is stopping the shard's actors, so that another node can take
 //! over.
+//!
+//! A moving shard takes no new work, with one exception. Suppose that one of its actors is still handling a message,
+//! and calls another actor of the same shard. If that call had to wait for the move, the move would in turn wait for
+//! the caller. So such calls are still sent. They are recognised by their *depth*, the number of handlers that wait for
+//! a call, which is zero for a call from outside of any handler.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +24,8 @@ pub struct ShardPlacement {
     holders: Vec<Option<ShardOwner>>,
     /// All hosts that have a shard, including those that are giving it up.
     pub(super) hosts: BTreeSet<Endpoint>,
-    /// True if all hosts and relays can read [`Request::DeliverWith`](super::Request::DeliverWith), so that a host can
-    /// accept a part of a batch and return the rest.
+    /// True if the cluster version lets a host accept a part of a batch of messages and return the rest. For that, all
+    /// hosts and relays must be able to read [`Request::DeliverWith`](super::Request::DeliverWith).
     pub(super) settles_batches: bool,
 }
 
@@ -37,8 +42,8 @@ impl ShardPlacement {
     /// The first cluster version in which hosts can return a part of a batch.
     pub const NEWEST_FRAMES_SINCE: Version = Version::V11;
 
-    /// Returns the placement in a set of shards, in a cluster that has at least this version. `host_of` returns the
-    /// address of a member, if it has one.
+    /// Builds the table from the replicated set of shards, in a cluster that has at least this version. `host_of`
+    /// returns the address of the set's member with a given session, if it has one.
     #[must_use]
     pub fn of(set: &ShardSet, version: Version, host_of: impl Fn(SessionId) -> Option<Endpoint>) -> Self {
         let (holders, settles_batches) = (vec![None; set.count as usize], version >= Self::NEWEST_FRAMES_SINCE);
@@ -53,8 +58,8 @@ impl ShardPlacement {
         placement
     }
 
-    /// Returns the holder that may take a batch of this depth. A shard that is moving takes only calls from the
-    /// handlers of other actors, which have a depth above zero.
+    /// Returns the holder to which a batch of messages for this key may be sent. A moving shard takes a batch only if
+    /// its depth is above zero, and in an older cluster version it takes none.
     pub(super) fn holder(&self, key: &str, depth: u8) -> Option<ShardOwner> {
         self.holder_even_if_moving(key).filter(|holder| !holder.is_revoked || (depth > 0 && self.settles_batches))
     }

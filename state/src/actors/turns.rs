@@ -50,18 +50,22 @@ impl State {
         turns: &Turns,
         changes: &mut Vec<ClusterChange>,
     ) -> bool {
+        // Run all checks. `room` is the space that the quotas leave for actors of this type.
         let room = self.room_for_hosts(&actor.kind);
         let checked = self.actors.check_turns(actor, code, turns, room.bytes);
         let checked = checked.and_then(|()| self.check_waits(&turns.effects));
         // The submission comes last, because nothing may be refused after it.
         let accepted = checked.and_then(|()| self.submit_tasks_of(turns, room.bytes, changes));
+
+        // For each submitted task, find what an `Await` after it would wait for. The list is empty after a refusal.
         let submitted = tasks_of(turns).zip(accepted.iter().flatten());
         let sources: Vec<_> = submitted.map(|(spec, task)| self.source_of(spec, *task)).collect();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match accepted {
             Ok(tasks) => {
                 self.actors.apply_turns(actor, code, turns, &sources, step);
-                // An idempotency key may have matched a task that has already finished.
+                // An idempotency key may have matched a task that has already finished. The waits that have just begun
+                // then get its result immediately.
                 tasks.iter().filter(|it| !it.fresh).for_each(|it| self.deliver_result(it.task, changes));
                 true
             }
@@ -69,6 +73,7 @@ impl State {
                 if is_on(Bug::KeepsHalfATurn) {
                     self.actors.change_state(actor, code.version, &turns.state, step);
                 }
+                // If the reason is a lack of space, name the quota that is full: a prefix's or the cluster's.
                 let why = self.quota.named_in(room.explain_in_words(why));
                 self.actors.refuse_turns(actor, turns.results.len(), &why, code.retry, step);
                 false
@@ -92,6 +97,7 @@ impl State {
         })
     }
 
+    /// Submits the tasks of all `Submit` effects, or none of them.
     fn submit_tasks_of(
         &mut self,
         turns: &Turns,
@@ -124,8 +130,8 @@ impl Actors {
     ) -> Result<(), Refused> {
         let Turns { results, state, effects } = turns;
         let stored = self.states.get(actor);
-        // There must be at least one result, and at most one for each letter. A failure that is not a caller's reply
-        // ends the run of turns, so no result may follow it.
+        // There must be at least one result, and at most one for each letter. Some failures are simply returned to
+        // the caller as its reply. Any other failure ends the batch, so no result may follow it.
         let is_final_failure = |(result, (_, letter)): (&TurnResult, (_, &Letter))| {
             result.as_ref().is_err_and(|failure| !retry.is_reply(letter.message.is_call, failure))
         };
@@ -138,11 +144,13 @@ impl Actors {
         if let Some(newer) = stored.filter(|stored| stored.version > version && *state != StateChange::Keep) {
             return Err(Refused::Invalid(format!("the state has version {}, and the host {version}", newer.version)));
         }
-        let state = if let StateChange::Set(state) = state { Some(state) } else { None };
+
+        // Check the sizes of the replies and of the new state, and the limits on effects.
+        let new_state = if let StateChange::Set(state) = state { Some(state) } else { None };
         results
             .iter()
             .filter_map(value_of)
-            .chain(state)
+            .chain(new_state)
             .try_for_each(|value| check_size(value.len(), MAX_ACTOR_VALUE))?;
         effects.iter().try_for_each(TurnEffect::check)?;
         self.check_receivers(effects)?;
@@ -150,9 +158,9 @@ impl Actors {
 
         // The turns need space for the growth of the state, for their replies and for their effects.
         let old = stored.map_or(0, |stored| weight(actor, stored.value.len()));
-        let state = state.map_or(0, |state| weight(actor, state.len()).saturating_sub(old));
+        let growth = new_state.map_or(0, |state| weight(actor, state.len()).saturating_sub(old));
         let replies = results.iter().filter_map(value_of).map(|reply| reply.len() as u64);
-        check_room(state + replies.chain(effects.iter().map(|effect| weight(actor, effect.size()))).sum::<u64>(), room)
+        check_room(growth + replies.chain(effects.iter().map(|effect| weight(actor, effect.size()))).sum::<u64>(), room)
     }
 
     /// Refuses effects that send more messages to an actor than its mailbox takes.
@@ -252,6 +260,7 @@ impl Actors {
         if count <= 1 {
             return self.fail_first(actor, ActorFailure::Refused(why.to_string()), retry, step);
         }
+        // The new stamp makes the host fetch the letters again.
         // `singly_through` is the last letter that the host must run in a batch of its own.
         let (phase, singly_through) = (stamp(actor, step), self.last_of_first(actor, count));
         self.set_mailbox(actor, Mailbox { phase, singly_through, ..self.mailboxes[actor] });
@@ -267,6 +276,7 @@ fn tasks_of(turns: &Turns) -> impl Iterator<Item = &TaskSpec> {
     turns.effects.iter().filter_map(|effect| if let TurnEffect::Submit(task) = effect { Some(&**task) } else { None })
 }
 
+/// Returns the content of a letter whose turn has ended with this result.
 pub(super) fn done(result: &TurnResult) -> LetterContent {
     LetterContent::Done(result.clone().map_err(ActorFailure::shortened))
 }

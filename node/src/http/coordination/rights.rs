@@ -71,6 +71,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(rights::REMOVE_COUNTER, remove_counter);
 }
 
+/// Makes a claim, in one of three ways: with an idempotency key, with `stay`, or by waiting for the grant.
 async fn claim(
     state: HttpState,
     headers: HeaderMap,
@@ -94,8 +95,8 @@ async fn claim(
         claim_with_key(&state, (&client, &headers), key, request).await?
     } else if new.stay {
         let (handle, fence) = explained(&state, &client, &right, ClaimHandle::enter(&client, request).await).await?;
-        // The response for a waiting claim is sent immediately. A granted one needs another query for the round or the
-        // item.
+        // The response for a waiting claim is sent immediately. A granted one needs another query for the details of
+        // the grant: the round of a barrier, or the item of a queue.
         let grant = if fence.is_some() { handle.granted().await.ok() } else { None };
         // Without `keep`, dropping the handle would give up the claim.
         (handle.keep(), grant.map_or(ClaimState::Waiting, ClaimState::Held))
@@ -112,9 +113,11 @@ async fn claim(
     Ok(CustomResponse::new(answer).status(status))
 }
 
-/// Makes a claim with an idempotency key. Another node may have reported the same claim as granted, so this node never
-/// releases it, even if the request is dropped. It withdraws the claim only if the claim is still waiting at the time
-/// limit.
+/// Makes a claim with an idempotency key, and waits for its grant as long as `timeout` allows.
+///
+/// A client that gets no response repeats the request, perhaps at another node, and all these tries share one claim.
+/// Another node may have reported it as granted, so this node never releases it, even if the request is dropped. It
+/// withdraws the claim only if the claim is still waiting at the time limit.
 async fn claim_with_key(
     state: &HttpState,
     (client, headers): (&Client, &HeaderMap),
@@ -128,18 +131,22 @@ async fn claim_with_key(
         return not_granted(state, client, &right).await;
     }
     let Claimed { claim, fence } = explained(state, client, &right, result).await?.try_into().map_err(Error::from)?;
-    // `fence` is `Some` if the claim was granted immediately.
+
+    // Find out the state of the claim. `fence` is `Some` if the claim was granted immediately.
     let response = match (fence, timeout) {
         // For most primitives, the fencing token describes the whole grant. The item of a queue and the round of a
         // barrier are not in the response, so the last arm reads them.
         (Some(fence), _) if !matches!(right.kind, RightKind::Queue | RightKind::Barrier) => {
             return Ok((claim, ClaimState::Held(Grant { fence, round: fence, item: None })));
         }
+        // A claim with `stay` is reported as waiting, and the client follows it with further requests.
         (None, WaitLimit::Endless) => return Ok((claim, ClaimState::Waiting)),
         (None, WaitLimit::UpTo(wait)) => {
             let granted = long(client, Question::AwaitClaim { right: right.clone(), claim });
             let response = match tokio::time::timeout(wait, until_outage(state, headers, granted)).await {
                 Ok(response) => response?,
+                // The time is up. `Withdraw` ends the claim unless it was granted at the last moment, and returns the
+                // claim's state afterwards.
                 Err(_) => client.write(Operation::Withdraw { right: right.clone(), session, claim }).await,
             };
             // This try or another one with the same key has reached its time limit.
@@ -150,6 +157,8 @@ async fn claim_with_key(
         }
         _ => client.read(Question::Claim { right: right.clone(), claim }).await,
     };
+
+    // The claim is recorded by now, so an error must tell the client that its request may have had an effect.
     let response = state.answer(std::future::ready(response)).await.map_err(|error| error.maybe_applied(true))?;
     let result = match response.try_into().map_err(Error::from)? {
         ClaimState::Gone => Err(Error::NotHeld { current: Fence(0) }),
@@ -159,7 +168,8 @@ async fn claim_with_key(
     explained(state, client, &right, result).await
 }
 
-/// Returns the error for a claim whose wait has ended without a grant.
+/// Returns the error for a claim whose wait has ended without a grant. It names a current holder's fencing token, if
+/// there is one.
 async fn not_granted<T>(state: &HttpState, client: &Client, right: &RightId) -> HandlerResult<T> {
     let newest = page(client, right, Fence(0)).await.ok().and_then(|mut view| view.holders.pop());
     let fence = newest.map_or(Fence(0), |holder| holder.fence);
@@ -187,6 +197,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) 
     Ok(Rights { schema: Schema, rights })
 }
 
+/// Returns a page of the holders of a primitive, optionally after waiting for a change, or else a stream of events.
 async fn show(
     state: HttpState,
     headers: HeaderMap,
@@ -340,6 +351,7 @@ async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()
     Ok(changed_at(None, written(answer)?))
 }
 
+/// Executes a write to a primitive, with the request's idempotency key if it has one, and returns its revision.
 async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> HandlerResult<Changed> {
     let (client, right) = (state.client(headers), operation.right());
     let key = IdempotencyKey::from_request(state, &client, headers).await?;

@@ -14,15 +14,20 @@
 //! start. No further attempt without a limit takes the reserved resources, so the time becomes known when the current
 //! ones have finished.
 //!
+//! Some tasks could not start even if they collected every free resource: they wait for the permits of a limit, or for
+//! resources that stay with parents until the children of these parents have finished. The earmark of such a task is
+//! *weak*. It holds back only top-level tasks, so that children can still run and their parents can end.
+//!
 //! The *devices* are the GPUs and the custom resources. The *ledger* is the master's list of a worker's attempts. A
 //! `ResourceForecast` is built from it, and `Earmark::update` derives the latest start from the forecast. For each
 //! other task, the master then calls `lets_pass`, and `count` if the task starts.
 //!
 //! # Invariants
 //!
-//! * The reserved amounts shrink only when the task asks for less. Otherwise, a task that borrows a collected GPU would
-//!   make the earmark release its CPUs. The request can change because it includes a margin: a task that borrows from
-//!   waiting parents must leave memory and devices for their children (M14).
+//! * The reserved amounts shrink only when the task asks for less. Suppose that an earmark has collected a GPU and some
+//!   CPUs, and a short task borrows the GPU. An earmark that began anew would wait for a GPU again, and give up its
+//!   CPUs. A task can ask for less than before because its request may include a margin of memory and devices, which it
+//!   must leave for the children of waiting parents (M14).
 
 use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
@@ -50,14 +55,14 @@ pub(in crate::master) struct Earmark {
     pub(super) is_complete: bool,
 }
 
-/// The end of an attempt's time limit, and its resources.
+/// The time at which an attempt's time limit ends, or `None` if it has no limit, and the attempt's resources.
 pub(in crate::master) type Booking<'a> = (Option<ClusterTime>, &'a Resources);
 
 /// The resources of a worker that are in use, and the times at which they become free.
 pub(in crate::master) struct ResourceForecast<'a> {
     offer: &'a WorkerOffer,
     used: Resources,
-    /// The known ends, the earliest first.
+    /// The times by which attempts certainly end, with the resources that they free. The earliest time comes first.
     ends: Vec<(ClusterTime, &'a Resources)>,
 }
 
@@ -98,7 +103,7 @@ impl Earmark {
         self.surplus -= &self.kept;
     }
 
-    /// Returns true if tasks of this depth must respect it.
+    /// Returns true if tasks of this nesting depth must respect the earmark. Children ignore a weak one.
     pub(in crate::master) fn binds(&self, depth: Depth) -> bool {
         !self.is_weak || depth == Depth::TOP
     }
@@ -109,7 +114,7 @@ impl Earmark {
     }
 
     /// Counts an attempt that [`Self::lets_pass`] has allowed to start. It uses up surplus, unless it certainly ends by
-    /// the latest start.
+    /// the latest start. While the latest start is unknown, no attempt is certain to do so.
     pub(in crate::master) fn count(&mut self, (end, asked): Booking<'_>) {
         if self.latest_start.is_none() || !self.is_in_time(end) {
             self.surplus -= asked;
@@ -132,8 +137,10 @@ impl Earmark {
 }
 
 impl<'a> ResourceForecast<'a> {
-    /// Creates the forecast from a ledger, and from the grants of this placement that are not in the ledger yet.
+    /// Creates the forecast from a ledger, and from the attempts in `placed`, which the master has only just chosen for
+    /// this worker and has not entered in the ledger yet.
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a WorkerLedger, placed: &[Booking<'a>]) -> Self {
+        // An attempt that is being stopped frees its resources shortly, whatever its time limit is.
         let end = |it: &LedgerEntry| if it.stage == LedgerStage::Stopping { Some(IMMEDIATELY) } else { it.ends_by() };
         let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.requirements.resources));
         // Attempts without a time limit have no end, so the forecast never frees their resources.
@@ -156,6 +163,7 @@ impl<'a> ResourceForecast<'a> {
         Some((time, self.free(&used, reserved_earlier)))
     }
 
+    /// Returns what the worker has left beside the `used` amounts and the reservations of earlier earmarks.
     fn free(&self, used: &Resources, reserved_earlier: &Resources) -> Resources {
         let mut free = self.offer.free_beside(used);
         free -= reserved_earlier;

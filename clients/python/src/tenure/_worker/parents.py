@@ -36,7 +36,12 @@ class Parents:
         return bool(self._waits)
 
     def look(self, runs: list[Run], *, has_room: bool) -> list[Run]:
-        """Tell the user about new parents among these attempts, and return those that should be handed back."""
+        """Tell the user about new parents among these attempts, and return those that should be handed back.
+
+        ``has_room`` is true if the worker could start another attempt. No parent is handed back while the worker is
+        full, because the awaited task may only be waiting for a free slot here.
+        """
+        # Forget the attempts that have ended.
         self._waits = {run: self._waits[run] for run in runs if run in self._waits}
         parents = [run for run in runs if run.is_parent and not run.is_stopped]
         for run in parents:
@@ -52,6 +57,7 @@ class Parents:
         return [oldest] if oldest and has_room and self._is_stalled(oldest) else []
 
     def _is_stalled(self, run: Run) -> bool:
+        """Return true if the awaited task has not started after ``STALL_TIMEOUT``. Each check restarts the timer."""
         task, since = self._waits[run]
         if now() - since < STALL_TIMEOUT:
             return False
@@ -62,12 +68,19 @@ class Parents:
 class Blockade:
     """The parents that hold all processes of a worker, so that their children cannot start there.
 
-    The worker then starts further processes, one at a time. It does so after ``GROWTH_PAUSE`` if an awaited task lacks
-    only a process. Otherwise it does so after ``STALL_TIMEOUT``, because the awaited task may run on another worker,
-    and in turn wait for a task that needs this worker.
+    Suppose that a worker has two processes, and each runs a parent that waits for a child. If no other worker takes
+    the children, the parents wait forever. So the worker starts further processes, one at a time:
+
+    * After ``GROWTH_PAUSE``, if an awaited task *lacks only a process*: it would start here if there were one more.
+    * Otherwise after ``STALL_TIMEOUT``, because the awaited task may run on another worker, and in turn wait for a task
+      that needs this worker.
 
     If an awaited task lacks only a process, and the worker may start no more, the attempt of its parent fails. Children
     use that process during the backoff. If the parent were handed back, it would come before them, because it is older.
+
+    ``note`` prints a line for the user. ``lacks_process`` returns true if a task lacks only a process. ``grow`` starts
+    a process, or returns false if there are too many. Its limit is higher if its argument is true, which says that an
+    awaited task lacks only this process.
     """
 
     def __init__(
@@ -79,23 +92,28 @@ class Blockade:
         #: The parents at the last check, and the time at which they last changed or the worker acted.
         self._parents: set[Run] = set()
         self._since = 0.0
-        #: True if the worker has checked them for an awaited task that lacks a process since that time.
+        #: True if the check that is due after ``GROWTH_PAUSE`` is done. The next one is due after ``STALL_TIMEOUT``.
         self._is_checked = False
 
     def look(self, parents: list[Run]) -> list[Run]:
         """Return the parent whose attempt should fail, if any. ``parents`` is empty unless they hold all processes."""
+        # Act only if the same parents have held all processes for long enough.
         if self._parents != {*parents}:
             self._parents, self._since, self._is_checked = {*parents}, now(), False
         is_stalled = now() - self._since >= STALL_TIMEOUT
         is_due = is_stalled or (not self._is_checked and now() - self._since >= GROWTH_PAUSE)
         if not parents or not is_due or any(run.is_stopped for run in parents):
             return []
-        # `blocked` is a parent whose awaited task lacks only a process. The argument of `_grow` says if there is one,
-        # and its result is false if the worker may start no more processes.
-        blocked, self._is_checked = self._blocked(parents), True
+
+        # Try to start one more process. `blocked` is a parent whose awaited task lacks only a process.
+        blocked = self._blocked(parents)
+        self._is_checked = True
         has_grown = (blocked is not None or is_stalled) and self._grow(blocked is not None)
         if not (has_grown or is_stalled):
             return []
+
+        # Restart the timer and tell the user. If the blockade has lasted for `STALL_TIMEOUT` and no process could be
+        # added, the blocked parent fails, provided that it may run again.
         self._since, self._is_checked = now(), not has_grown
         effect = "so one more process starts" if has_grown else "and hold all processes"
         self._note(f"{len(parents)} tasks wait for other tasks, {effect}; {_REMEDY}")

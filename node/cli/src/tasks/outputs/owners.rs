@@ -1,16 +1,23 @@
-//! The *owner* of a returned name: the command whose version of the file belongs in the directory.
+//! Decides which version of a file belongs in the local directory if several commands return a file of the same name.
 //!
-//! Of several commands that return one name, the one with the greatest *rank* owns it. The rank is the number of the
-//! command's input line, or else the id of its task.
+//! Suppose that `tenure map` runs one command for each input line, and lines 3 and 7 both return `out.txt`. The
+//! directory should end up with the file of line 7, whichever arrives first. So each command has a *rank*: the number
+//! of its input line, or else the id of its task. The command with the greatest rank is the *owner* of the name.
 //!
-//! A retry gives a line a new archive, which may have other names. A receipt of an earlier process cannot tell whether
-//! that has happened since. So a line owns a name only after this process has met its archive in the cluster.
+//! A command returns its files as one tar file, which is called an *archive* here and is unrelated to the cluster's
+//! archive of tasks. The archive's *receipt* lists these files. Receipts are stored on disk, so that a later
+//! `job attach` knows what an earlier process has written.
+//!
+//! If line 7 is retried, its new archive *supersedes* the old one, and may lack `out.txt`. A stored receipt cannot tell
+//! whether that has happened since. So `Owners` keeps two tables. `add_written` records what was written into the
+//! directory, also from stored receipts. `add_returned` records owners, and is called only for an archive that this
+//! process has found in the cluster.
 //!
 //! # Invariants
 //!
 //! * An archive that is known to be superseded owns nothing.
-//! * Only an owner keeps a new archive from being written. If the new archive replaces the file of a later line,
-//!   that file is fetched again when its line's turn comes.
+//! * Only an owner keeps a file of a new archive from being written. So line 3 may overwrite the file that an earlier
+//!   process has written for line 7. That file is fetched again when this process reaches line 7.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -22,11 +29,11 @@ use super::receipts::Receipt;
 /// The versions of the returned files, by the hashes of their names.
 #[derive(Default)]
 pub(super) struct Owners {
-    /// The version with the greatest rank among the archives that this process has met.
+    /// The version with the greatest rank among the archives that this process has found in the cluster.
     owned: HashMap<u64, ReturnedVersion>,
     /// The version that was written last, by this process or according to the receipts.
     written: HashMap<u64, ReturnedVersion>,
-    /// The hash of the latest archive of each rank.
+    /// For each rank, the hash of the id of its latest archive.
     archives: HashMap<u64, u64>,
     hasher: RandomState,
 }
@@ -42,7 +49,7 @@ pub(super) struct ReturnedVersion {
 }
 
 impl Owners {
-    /// Returns the version of a file with the greatest rank that this process has met.
+    /// Returns the owner's version of a file, unless no owner is known or its archive is superseded.
     pub(super) fn owner(&self, name: &Path) -> Option<ReturnedVersion> {
         self.owned.get(&self.hasher.hash_one(name)).copied().filter(|version| self.is_current(version))
     }
@@ -53,7 +60,7 @@ impl Owners {
         self.is_current(version).then_some(version.rank)
     }
 
-    /// Returns the content that was written last under a name.
+    /// Returns the hash of the content that was written last under a name.
     pub(super) fn written_content(&self, name: &Path) -> Option<u64> {
         self.written.get(&self.hasher.hash_one(name)).map(|version| version.content)
     }
@@ -91,11 +98,14 @@ impl Owners {
         archive
     }
 
+    /// Returns true unless the version's archive is known to be superseded.
     fn is_current(&self, version: &ReturnedVersion) -> bool {
         self.archives.get(&version.rank).is_none_or(|archive| *archive == version.archive)
     }
 }
 
+/// Inserts or replaces an entry. A full table takes no new keys, because a run may be endless. For a name that does not
+/// fit, the file that arrives last wins.
 fn insert_bounded<T>(table: &mut HashMap<u64, T>, key: u64, value: T) {
     if table.len() < NAMES_MAX || table.contains_key(&key) {
         table.insert(key, value);

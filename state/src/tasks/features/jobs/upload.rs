@@ -95,10 +95,13 @@ impl Jobs {
             hook_prefix: allowance.hook_prefix(name, &new.settings),
             ..Job::new(name.to_owned(), step.time)
         };
+
+        // The job is refused unless all the members that it announces would fit.
         let mut reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
         self.check_room(reserve.saturating_add(job.bytes()), allowance)?;
         if version >= Version::V9 && !is_on(Bug::ReservesAllRoom) {
-            // The members may never be sent, so reserves are limited: as much space stays free as all reserves take.
+            // The members may never be sent, so a job reserves at most half of what would stay free after subtracting
+            // the other reserves. Older cluster versions reserve the whole amount.
             reserve = reserve.min(allowance.free().saturating_sub(job.bytes() + self.sizes.reserved) / 2);
         }
         let id = JobId(step.grant().0);
@@ -137,11 +140,12 @@ impl Jobs {
         if of_prefix.is_ok() && bytes <= allowance.free() {
             return Ok(());
         }
-        // A job that is in neither index of names is being removed, and will free its space soon. If there is such a
-        // job, the client is told to try again.
+        // `names` and `owned` together list all jobs except those that are being removed. Such a job will free its
+        // space soon, so if there is one, the client is told to try again.
         let is_removing = self.names.len() + self.owned.len() < self.records.len();
         require(!is_removing, RefusalCode::JOB_BUSY, 0)?;
         of_prefix?;
+        // Suggest a quota, in whole MiB, under which the bytes fit into both the tasks' share and the total.
         let needed = allowance.share.with(bytes).quota_for_tasks().max(allowance.taken.saturating_add(bytes));
         let quota = needed.checked_next_multiple_of(1 << 20).unwrap_or(u64::MAX);
         Err(Refusal { quota, ..Refusal::new(RefusalCode::JOB_QUOTA) }.into())
@@ -157,6 +161,7 @@ impl Tasks {
         allowance: Allowance<'_>,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
+        // Skip the members that the client has sent before, and check that the job accepts the rest.
         let fresh = self.skip_known((id, first), tasks)?;
         if fresh.is_empty() {
             return Ok(());
@@ -166,10 +171,14 @@ impl Tasks {
         require(total + count <= max_total, RefusalCode::JOB_TOTAL, max_total)?;
         require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
 
+        // Validate the tasks, and turn them into members. This changes only the local copy of the job.
         fresh.iter().filter_map(|task| task.source.as_ref()).try_for_each(SourceLine::check)?;
         let mut members = job.accept_members((id, total + 1), fresh)?;
+        // If a workflow's step owns the job, the members are its children, and each gets a key that identifies it.
         self.give_child_keys((id, total + 1), &mut members);
         self.check_drains(&members, allowance.pauses)?;
+
+        // Check the quota for the part that the job's reserve does not cover.
         let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
         self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
         // A task counts against the quota of its kind's prefix. The job's prefix was checked above, so this checks the
@@ -178,8 +187,8 @@ impl Tasks {
         let is_foreign = |kind: &str| allowance.of_job.is_none_or(|ceiling| !ceiling.covers(kind));
         allowance.ceilings.check(&*self, growth.filter(|&(kind, _)| is_foreign(kind)))?;
 
-        // `former` is set if the job belongs to a workflow's step that ran before. A member may then take over the
-        // result of the earlier child, and finish immediately.
+        // All checks have passed, so record the members. `former` is set if the job belongs to a workflow's step that
+        // ran before. A member may then take over the result of the earlier child, and finish immediately.
         let (bytes_before, former) = (self.bytes(), self.former_job(id));
         self.jobs.redefine(id, job);
         for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
@@ -190,6 +199,8 @@ impl Tasks {
                 self.end_with_result(task, result, step);
             }
         }
+
+        // The space that the members have taken comes out of the reserve.
         let used = self.bytes().saturating_sub(bytes_before);
         self.jobs.edit(id, |status| status.reserve = status.reserve.saturating_sub(used));
         Ok(())
@@ -239,6 +250,7 @@ impl Job {
     /// Returns a task as a member of this job, or refuses one that a retry could not repeat.
     fn member(&self, (id, number): MemberKey, task: &TaskDefinition) -> Result<TaskDefinition, Refused> {
         task.check()?;
+        // `lifted` moves a tenant and a trace that are stored among the labels into the options.
         let TaskDefinition { mut spec, plan, mut options } = task.clone().lifted();
         // A member must not belong to a session, a schedule or a replay.
         let belongs_elsewhere =

@@ -2,6 +2,9 @@
 
 This is the last part of ``python3 -m tenure worker``, after its options are parsed. *Command* means that command line
 here, and not a task that runs a program.
+
+The tasks run in child processes. ``run`` builds a *plan*, which says what these processes import and which limits they
+have, and gives it to a ``Supervisor``, which starts them and connects them to the cluster.
 """
 
 from __future__ import annotations
@@ -26,15 +29,20 @@ from ..supervisor import Supervisor, process_plan
 
 
 def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
-    """Run the tasks of these modules with the parsed options, and return the exit code."""
+    """Run the tasks of these modules with the parsed options, and return the exit code.
+
+    The code is 2 for invalid options, 3 if the cluster is unreachable, and 1 for any other error of Tenure.
+    """
     limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory", "stop_wait")}
     plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], checks_schedules=True, **limits)
 
     def log(lines: list[str]) -> None:
         # The lines during the start are the command's direct output. Later lines form a log, and get a timestamp.
+        # The slice removes the offset `+00:00`, which `Z` replaces.
         time = f"{datetime.now(timezone.utc).isoformat(timespec='milliseconds')[:-6]}Z "
         _say_all([time + line for line in lines] if supervisor.is_registered.is_set() else lines)
 
+    # The routine lines report the start and the result of each attempt. `--quiet` hides only these lines.
     notes = Notes(event=lambda line: log([line]), routine=(lambda lines: None) if options["quiet"] else log)
     try:
         identity = {"name": options["name"], "labels": dict(options["label"]), "offer": _offer(options)}
@@ -43,8 +51,10 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
         say(f"error: {error}")
         return 2
 
+    # As process 1, for example in a container, the worker inherits orphaned processes and must collect them.
     reap_orphans()
     try:
+        # The first signal stops the worker gracefully, and the second one ends the program.
         with draining(supervisor.stop, owns_process=True):
             supervisor.run()
     except TenureError as error:
@@ -75,6 +85,7 @@ def say(line: str, keep: str = "") -> None:
 
 
 def _say_all(lines: list[str], keep: str = "") -> None:
+    # `WRITING` is the lock for both stdout and stderr, which may be the same pipe.
     with WRITING, suppress(OSError):  # The terminal is gone, or the disk is full.
         sys.stderr.write("".join(f"{printable(line, keep)}\n" for line in lines))
         sys.stderr.flush()

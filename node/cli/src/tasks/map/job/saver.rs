@@ -1,11 +1,12 @@
-//! Finds the lines of a job that have finished behind a slow line. If line 1 takes an hour, `--results` can then save
-//! the outputs of the later lines without waiting for it.
+//! Finds the tasks of a job that have finished behind a slow one, so that `--results` can save their outputs early.
 //!
-//! The counts of the job say how many such lines exist, so the search reads no further than the last of them. It
-//! assumes that a line stays finished once it was printed or seen. A retry breaks this assumption, but then a line is
-//! merely saved later, when it is printed.
+//! Each line of the input of `tenure map` is one task of the job, and these tasks are numbered from 1. Their outputs
+//! are printed in this order. If task 1 takes an hour, the outputs of the later tasks should not wait that long to be
+//! saved. So while the next task to print is unfinished, the printing loop calls `Saver::save_from`.
 //!
-//! Each *line* of the input of `tenure map` is one task of the job, and these tasks are numbered from 1.
+//! The counts of the job say how many later tasks have finished, so the search reads no further than the last of them.
+//! It assumes that a task stays finished once it was printed or seen. A retry breaks this assumption, but then the
+//! output is merely saved later, when it is printed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,11 +21,12 @@ use crate::tasks::map::printer::FETCHES_MAX;
 /// The state of the search.
 pub(super) struct Saver {
     /// The ranges of task numbers that were not yet seen to be finished, as a map from the last number to the first.
+    /// For example, after task 5 was seen, it has `4 => 1` and `u64::MAX => 6`.
     unseen: BTreeMap<u64, u64>,
 }
 
 impl Saver {
-    /// Time for which a reader waits for its next line before it looks for later lines.
+    /// Time for which the printing loop waits for its next task before it looks for later ones.
     pub(super) const WAIT: Duration = Duration::from_millis(500);
 
     pub(super) fn new() -> Self {
@@ -42,6 +44,7 @@ impl Saver {
     where
         F: Future<Output = Result<(), Diagnostic>>,
     {
+        // Forget the ranges that end before `from`.
         self.unseen = self.unseen.split_off(&from);
         // The unseen tasks that are neither waiting nor running have finished, and are the ones to find.
         let mut left_to_find = self.count_unseen(from, job.total).saturating_sub(job.waiting + job.running);
@@ -49,6 +52,7 @@ impl Saver {
             && let Some((first, _)) = self.range_from(from)
         {
             let mut page = handle.with_retries(|| handle.tasks(first.max(from), PAGE)).await?;
+            // Keep the finished tasks that no earlier search has seen.
             page.tasks.retain(|task| task.is_final && task.number.is_some_and(|number| self.mark_seen(number)));
             left_to_find = left_to_find.saturating_sub(page.tasks.len() as u64);
             stream::iter(page.tasks).map(&save).buffer_unordered(FETCHES_MAX).try_collect::<()>().await?;
@@ -62,8 +66,13 @@ impl Saver {
     fn mark_seen(&mut self, number: u64) -> bool {
         let Some((first, last)) = self.range_from(number).filter(|(first, _)| *first <= number) else { return false };
         self.unseen.remove(&last);
-        self.unseen.extend((first < number).then(|| (number - 1, first)));
-        self.unseen.extend((number < last).then(|| (last, number + 1)));
+        // Put back the parts of the range before and after the number.
+        if first < number {
+            self.unseen.insert(number - 1, first);
+        }
+        if number < last {
+            self.unseen.insert(last, number + 1);
+        }
         true
     }
 
@@ -72,6 +81,7 @@ impl Saver {
         self.unseen.range(number..).next().map(|(&last, &first)| (first, last))
     }
 
+    /// Returns the number of unseen tasks from number `from` to number `to`, both included.
     fn count_unseen(&self, from: u64, to: u64) -> u64 {
         self.unseen.iter().map(|(&last, &first)| (last.min(to) + 1).saturating_sub(first.max(from))).sum()
     }
