@@ -1,11 +1,14 @@
-//! The knowledge that all activities of a node share, and the decisions that several procedures need.
+//! The state that all work on a node's files shares, and the helpers that read and update it.
 //!
-//! An *activity* is one piece of work, such as a sweep of the disk, and a *procedure* is the code that it runs, step by
-//! step. The *ledger* lists the *needed* files, which this node must keep. Each has a *partner*: the other node, or the
-//! output store, that has a second copy. A *spare* file may be evicted when disk space is short.
+//! The state machine for files runs several *procedures* concurrently, for example a *sweep*, which looks through the
+//! files on the disk, and a *hand-over*, which copies files to other nodes before this node leaves. If one procedure
+//! finds a file damaged, the others must not send it. So they all use one `Knowledge`, which each borrows for one step
+//! as a `StepContext`.
 //!
-//! A *hand-over* copies the needed files to other nodes before this node leaves. *The store* is the output store. A
-//! procedure does no I/O: it returns a `Next`, which either asks the driver for something (`Ask`) or continues
+//! Its main part is the *ledger*. It lists the *needed* files, which this node must keep, each with its partner: the
+//! other node, or the output store, that has a second copy. *The store* always means the output store here.
+//!
+//! A procedure does no I/O: it returns a `Next`, which either asks the driver for something (`Ask`) or continues
 //! immediately with a response (`Resume`).
 
 use std::collections::BTreeSet;
@@ -28,18 +31,22 @@ use crate::{Nanos, NodeId};
 pub(super) struct Knowledge {
     pub(super) node: NodeId,
     pub(super) ledger: Ledger,
+    /// The last known facts about the other voters, such as which nodes they are.
     pub(super) voters: Voters,
+    /// The erased tasks that this process knows of.
     pub(super) erasures: KnownErasures,
     /// The tasks whose outputs may be lost.
     pub(super) suspects: LossSuspects,
+    /// The progress of the passes, the runs over all files of this node.
     pub(super) passes: Passes,
     pub(super) departure: Departure,
     /// The time at which another voter first failed to see a file that this node had put into the store. It is reset
     /// when a file is confirmed there. If it stays set, the nodes probably do not share the store.
     pub(super) unseen_since: Option<Nanos>,
-    /// True if the last repair has found the disk short.
+    /// True if disk space was short at the last check. When a shortage begins, all files that lack a partner are
+    /// retried immediately.
     was_short: bool,
-    /// The number of listings of the store that have begun.
+    /// The number of listings of the store that have begun. It gives each listing its own number.
     listings: u64,
 }
 
@@ -154,7 +161,7 @@ impl StepContext<'_> {
         belongs_in_store(self.environment, id)
     }
 
-    /// Notes the place at which a voter has a file.
+    /// Records a voter's answer about a file: the voter has it on its own disk (`Here`), or sees it in the store.
     pub(super) fn note_location(&mut self, id: FileId, voter: PeerProcess, location: FileLocation, intent: Intent) {
         match location {
             FileLocation::No | FileLocation::Unknown => {}
@@ -200,8 +207,8 @@ impl StepContext<'_> {
         ids.into_iter().filter_map(|id| self.ledger.file(id)).collect()
     }
 
-    /// Dismisses the partners that are down or have restarted. It also dismisses a partner if neither it nor this node
-    /// is a voter, because readers look for copies only at the voters.
+    /// Stops counting on the partners that are down or have restarted, so that their files get new partners. The same
+    /// happens if neither the partner nor this node is a voter, because readers look for copies only at the voters.
     pub(super) fn dismiss_lost_partners(&mut self) {
         if mutants::is_on(Bug::KeepsLostPartners) {
             return;

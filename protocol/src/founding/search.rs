@@ -4,11 +4,16 @@
 //! This is a test, run by the model checker stateright. In the identifiers, a `world` is one state of the search, and a
 //! `wire` is one message in the network.
 //!
-//! The bootstrap resembles Paxos. The *founder* is the node that tries to create the cluster. It makes a *bid*: it
-//! sends `Found` with a *ballot*, the number of this attempt. A node that has no cluster answers `Clean`, and thereby
-//! *promises* to accept no lower ballot. The founder then proposes a *genesis*, the initial state of the cluster, which
-//! the other nodes accept. A founder is *outbid* if it learns of a higher ballot. `Founding` is the state machine of
-//! one node, and its module has the full rules.
+//! The search runs the real state machine of each node, `Founding`, and reads its fields. The bootstrap resembles
+//! Paxos:
+//!
+//! 1. The *founder*, the node that tries to create the cluster, sends `Found` with a *ballot*: the number of this
+//!    attempt (`round`) and its own id. Its field `bid` holds the attempt while it collects the answers.
+//! 2. A node that has no cluster answers `Clean`, and thereby promises to accept no lower ballot (`promised`). If it
+//!    has promised a higher ballot, it answers `Promised`, and the founder is *outbid*. If it has a cluster, it answers
+//!    `Member`.
+//! 3. The founder sends its `proposal` for the genesis, the initial state of the cluster. A node that accepts it stores
+//!    it in `genesis`, and the founder lists that node in `confirmed`.
 //!
 //! There are three addresses, and a founder tries at most twice. At any time, a new node without any data may replace
 //! the node at one of the addresses. The old node continues with what it knows. The search checks two properties of
@@ -169,7 +174,8 @@ impl SearchState {
         actions.extend(living.map(|node| SearchAction::IsReplaced(node.config.node)));
     }
 
-    /// Applies one event to this state.
+    /// Applies one event to this state. A founder bids when its timer fires (`tick`). Here and below, the argument
+    /// `false` says that the node is not an elected leader.
     fn take(&mut self, action: &SearchAction) {
         match action {
             SearchAction::Bids(node) => self.run(*node, |node, effects| node.tick(Nanos(0), false, effects)),
@@ -194,6 +200,7 @@ impl SearchState {
         let mut effects = Vec::new();
         step(machine, &mut effects);
         machine.spread_genesis(Nanos(0), false, &mut effects);
+        // Time stands still in the search. With this deadline, the node's timer may fire at any later event.
         machine.deadline = Nanos(0);
         for (to, message) in sent(&effects) {
             let wire = MessageInNetwork { from: node, to, message };
@@ -270,6 +277,7 @@ impl SearchState {
         let mut nodes = self.nodes[..ADDRESSES].to_vec();
         let mut now = Nanos(0);
         for _ in 0..FAULT_FREE_ROUNDS {
+            // In each round, the timers of all nodes fire, and then all resulting messages are delivered.
             now = now + RETRY * 4;
             let mut in_flight = Vec::new();
             for node in &mut nodes {
@@ -380,6 +388,7 @@ impl AddressNames {
             // The nodes that have accepted a proposal matter until this node accepts it.
             let confirmed = node.confirmed.iter().filter(|_| node.proposal.is_some() && node.genesis.is_none());
             all.extend(self.set(confirmed));
+            // `resolved` has the nodes that this founder has found at the addresses.
             all.extend(self.set(node.resolved.values()));
             if let Some(bid) = &node.bid {
                 all.extend(self.ballot(bid.ballot));

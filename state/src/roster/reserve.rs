@@ -21,10 +21,13 @@ use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};
 
 impl State {
-    /// Refuses the process of a node that is invalid, or for which there is no space.
+    /// Refuses a session for a node's process (`run`) if its offer or its TTL is invalid, or if there is no space.
     pub(crate) fn check_node(&self, run: &NodeRun, ttl: Duration) -> Result<(), Refused> {
+        // First try the ordinary limits: `MAX_NODES` sessions, and `most_offered` bytes for all offers together.
         match self.nodes.check(run, ttl, self.most_offered()) {
             Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {
+                // They are exceeded, and the cluster version has the reserve. Try again with the limits raised. The
+                // limit on bytes is at least the present total, so that a restart with the same offer always fits.
                 let halves = self.reserve_halves(run);
                 let offered_bytes_max = (self.most_offered() + halves * HALF_BYTES).max(self.nodes.offered());
                 self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, offered_bytes_max).or(Err(full))
@@ -33,9 +36,9 @@ impl State {
         }
     }
 
-    /// Returns the number of halves of the reserve that this process may use.
+    /// Returns the number of halves of the reserve that this process may use: 0, 1 or 2.
     fn reserve_halves(&self, run: &NodeRun) -> usize {
-        // The nodes that should vote according to the roster.
+        // The voters that an operator has not excluded, and the nodes that an operator has promoted.
         let wished = self.roster.wished();
         if wished.contains(&run.node) {
             return 2;
@@ -43,6 +46,7 @@ impl State {
         let has_session_and_may_vote = |node: &NodeId| self.announced_by(*node).is_some_and(|offer| !offer.never_votes);
         let lacks_voters =
             wished.into_iter().filter(has_session_and_may_vote).count() < usize::from(self.roster.target);
+        // `is_worker` is true for a node that has joined with a join token, which never gets a vote.
         let is_barred = run.offer.never_votes || self.is_worker(run.node) || self.roster.excluded.contains(&run.node);
         usize::from(lacks_voters && !is_barred)
     }

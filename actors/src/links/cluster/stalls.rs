@@ -4,6 +4,9 @@
 //! let a new one through. So the dialler connects again as soon as a link stalls, and the new link replaces the old one
 //! (F42 in `docs/internals/rules.md`). Until then the old link stays, because it may only have lost a few packets.
 //!
+//! A *target* is an address to which this process keeps a link, and its *dialler* is the task that connects to it. This
+//! file only marks a link as stalled and wakes the diallers.
+//!
 //! # Invariants
 //!
 //! * A peer that is merely busy or paused does not look stalled, because its kernel acknowledges data as long as it has
@@ -36,11 +39,13 @@ struct LinkProgress {
     exempt: u32,
 }
 
-/// Checks the links to all targets, and wakes the diallers when a link has stalled for `limit`.
+/// Checks the links to all targets, and wakes the diallers when a link has stalled for `limit`, which is half an
+/// election timeout.
 pub(super) async fn run(shared: Arc<SharedLinkState>, limit: Duration) {
     let mut known: BTreeMap<NodeId, LinkProgress> = BTreeMap::new();
     loop {
         sleep(limit / CHECKS).await;
+        // The node of a target is the one that should be at its address, or else the one that last responded there.
         let nodes: Vec<NodeId> = shared.targets.lock().values().filter_map(|it| it.expected.or(it.found)).collect();
         let mut links: Vec<Arc<Link>> = nodes.iter().filter_map(|&node| shared.table.link(node)).collect();
         // A node may be a target under two addresses.
@@ -49,6 +54,7 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, limit: Duration) {
         known.retain(|node, _| nodes.contains(node));
         for link in &links {
             let progress = known.entry(link.peer.node).or_default();
+            // `mark_stalled` returns true only the first time for each position, so each stall is handled once.
             if let Some(position) = progress.check(link.peer.generation, link.first_unacknowledged())
                 && link.mark_stalled(position)
             {
@@ -65,6 +71,7 @@ impl LinkProgress {
     /// Records one check of a link. Returns the position at which it is stalled, if it is.
     fn check(&mut self, generation: u64, unacknowledged: Option<u64>) -> Option<u64> {
         if generation != self.generation {
+            // The link was replaced. The new one is exempt if the old one had stalled.
             let exempt = if self.unchanged >= CHECKS { EXEMPT_CHECKS } else { 0 };
             *self = Self { generation, exempt, ..Self::default() };
         }

@@ -1,32 +1,41 @@
 //! The check that new code does not drop a signal that the task has received.
 //!
-//! Suppose that a cart has received five items in a loop, and a deployment then lowers the number of iterations to
-//! three, or renames the waits. A received signal does not return to the queue, so items would be lost. The handler may
-//! therefore leave out a wait that has delivered its signal only if that wait was **removed**: the handler continues
-//! with the stored steps after it, no new wait takes its place, and no loop is cut short.
+//! Suppose that a workflow for a shopping cart has received five items as signals, in the waits `item-1` to `item-5`.
+//! A deployment then lowers the number of iterations to three, or renames the waits. The next attempt never reaches
+//! some of these waits, and a received signal does not return to the queue, so items would be lost. This module pauses
+//! the task instead.
 //!
-//! Waits form a **loop** if their names differ only in digits. A wait that is not reached yet may still follow, for
-//! example after an added step. So the task pauses at the first of three points at which the rule is evidently broken:
-//! a new wait opens in place of the old one, new work follows a loop that is cut short, or the round ends. A **round**
-//! is the life of a task up to its result, its final failure or its next restart. The three `pause_before` functions
-//! check these points.
+//! The handler may leave out a wait that has delivered its signal only if that wait was simply *removed* from the code:
+//! the handler continues with the stored steps after it, no new wait takes its place, and no loop is cut short. Waits
+//! count as one *loop* if their names differ only in digits.
+//!
+//! A wait that is not reached yet may still follow, for example after an added step. So the task pauses only when the
+//! rule is evidently broken, at one of three points:
+//!
+//! 1. `pause_before_wait`: a new wait opens in place of the old one, such as `product-1` in place of `item-1`.
+//! 2. `pause_before_work`: a new step begins after a loop that is cut short, such as `pay` after `item-3`.
+//! 3. `pause_before_end`: the *round* ends, which means that the task returns its result, fails permanently or
+//!    restarts.
+//!
+//! Read these functions first. Each calls `find_wait` with a question to a `StepSurvey`, which compares the stored
+//! steps with the steps that this attempt has reached. The data comes from the *journal*, the attempt's view of its
+//! steps, and `journal.open()` is the part of it that tracks the steps which the handler awaits.
 //!
 //! The record of a step has two positions: `number` counts the steps as they are created, and `end_order` as they end.
-//! It is zero until then. An attempt with a checkpoint skips stored steps although its code is unchanged, so most
-//! checks do not apply to it. Further terms:
+//! `end_order` is zero until the step has ended.
 //!
-//! * A **rollback** is a deployment that restores the earlier code.
-//! * A wait is **withdrawn** when the handler has stopped awaiting it. A signal that it has taken, but that no code has
+//! There are three harmless reasons to leave out a wait, and they cause most of the special cases below:
+//!
+//! * An attempt with a checkpoint skips stored steps although its code is unchanged.
+//! * After a *rollback*, a deployment that restores the earlier code, the handler skips the waits of the newer code.
+//! * A wait is *withdrawn* when the handler has stopped awaiting it. A signal that it has taken, but that no code has
 //!   received, then returns to the queue.
-//! * The **sources** of a wait are the signals and steps that can end it, and its `winner` is the one that did.
-//! * The **journal** is the attempt's view of the stored steps, and an `ActiveStep` is the step that the handler is at.
-//! * `patched` is the call with which a handler chooses between old and new code. It stores its answer as a step.
 //!
 //! # Invariants
 //!
-//! * Each verdict follows the withdrawal of the waits that the attempt does not await (see `withdrawals`).
-//! * A verdict depends only on the stored steps and on the code of this attempt, so deploying suitable code ends the
-//!   pause.
+//! * The waits that the attempt does not await are withdrawn before it decides to pause (see `withdrawals`).
+//! * The decision depends only on the stored steps and on the code of this attempt, so deploying suitable code ends
+//!   the pause.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,6 +68,7 @@ pub(super) enum Reopening {
 }
 
 impl Reopening {
+    /// Returns the reason, or `None` if the step has a beginning or an outcome.
     pub(super) fn of(step: &StepRecord) -> Option<Self> {
         // A withdrawn wait still has its timeout (`until`), so a wait without a timeout was reset by an operator.
         let is_discarded = step.kind == StepKind::Signal && step.until.is_none();
@@ -67,7 +77,8 @@ impl Reopening {
     }
 }
 
-/// Returns the pause for a wait that would take the place of another.
+/// Returns the error that pauses the task if the wait `active`, which the handler is about to open, would take the
+/// place of another. `sources` are the names of the signals and steps that can end the new wait.
 pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: &[String]) -> Option<TaskError> {
     if active.cx.has_checkpoint() || active.reopening() == Some(Reopening::DiscardedSignal) {
         return None;
@@ -75,13 +86,19 @@ pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: 
     let old = find_wait(active.cx, |steps| {
         // After a rollback, a loop continues at its withdrawn wait, whatever the other code has done there.
         let resumes_loop = active.reopening().is_some() && !steps.passage.loop_of(&active.name).is_empty();
-        // Find the stored step that the earlier code has received next at this point. Steps of `patched` are skipped,
+
+        // Find the stored step that the earlier code has received next at this point. A handler calls `patched` to
+        // choose between old and new code, and the answer is stored as a step (`is_patch`). Such steps are skipped,
         // because a rollback leaves out the `patched` in front of a wait, too.
         let ends = steps.unreached.values().filter(|step| !step.is_patch).map(|step| step.end_order);
-        let next = ends.filter(|order| *order > new.after_step).min().filter(|_| !resumes_loop);
+        let next_end = ends.filter(|order| *order > new.after_step).min().filter(|_| !resumes_loop);
+
+        // The new wait replaces an old one in two cases. Either it accepts the signal that the old one has received
+        // since the handler's last wait, or the old one is that next step.
         steps.last_left_out(|wait| {
+            // The `winner` of a wait is the source that has ended it.
             let is_same_signal = sources.contains(wait.winner.as_ref().unwrap_or(&wait.name));
-            (is_same_signal && wait.end_order > new.after_wait) || Some(wait.end_order) == next
+            (is_same_signal && wait.end_order > new.after_wait) || Some(wait.end_order) == next_end
         })
     })?;
     Some(pause(&format!("the new wait {} takes the place of", quoted(&active.name)), &old, ""))
@@ -144,7 +161,8 @@ fn find_wait(cx: &TaskCx, choose: impl for<'a> FnOnce(&StepSurvey<'a>) -> Option
         choose(&StepSurvey { known, unreached, passage, has_checkpoint }).cloned()
     });
     let wait = found.flatten()?;
-    // A replay may keep a wait (its `attempt` is then zero), and repeat the steps before it.
+    // A replay may keep a wait (its `attempt` is then zero), and repeat steps that had ended before it. These steps
+    // leave gaps in the values of `end_order`, and may take the handler along another path this time.
     let is_explained = wait.attempt == 0 && !journal.open().has_all_ends_through(wait.end_order);
     (!is_explained).then_some(wait.name)
 }
@@ -153,6 +171,7 @@ impl<'a> StepSurvey<'a> {
     /// Returns a wait whose signal would be lost if the round ended here.
     fn dropped_wait(&self) -> Option<&'a StepRecord> {
         self.cut_off_wait().or_else(|| {
+            // No loop is cut short. Another left-out wait is harmless only if it was removed from the code.
             let wait = self.last_left_out(|_| !self.has_checkpoint)?;
             // A passed wait that was created before the left-out wait, but ended after it, shows a rollback: the
             // handler has returned to a wait of the earlier code.
@@ -163,7 +182,8 @@ impl<'a> StepSurvey<'a> {
         })
     }
 
-    /// Returns the last wait that the handler has left out after earlier waits of the same loop.
+    /// Returns the last wait that the handler has left out after earlier waits of the same loop. In the example of the
+    /// cart, that is `item-5`.
     fn cut_off_wait(&self) -> Option<&'a StepRecord> {
         self.last_left_out(|wait| {
             let passed = self.passage.loop_of(&wait.name);
@@ -184,8 +204,9 @@ impl<'a> StepSurvey<'a> {
         waits.into_iter().rfind(|&wait| condition(wait))
     }
 
-    /// Returns true if the handler is evidently past the loop of this wait: it has gone on to a stored step after the
-    /// wait, or it has passed a whole iteration without an added step.
+    /// Returns true if the handler is evidently past the loop of this wait. Either it has reached a stored step after
+    /// the wait, or it has passed a whole iteration without an added step, so that the step which it begins next cannot
+    /// be a new part of the loop's body.
     fn has_left_loop(&self, wait: &StepRecord) -> bool {
         let (passed, path) = (self.passage.loop_of(&wait.name), &self.passage.path);
         let (Some(first), Some(last)) = (passed.first(), passed.last()) else { return false };
@@ -198,8 +219,9 @@ impl<'a> StepSurvey<'a> {
             || self.continues_after(wait, |name| path[last.place..].iter().any(|reached| reached == name))
     }
 
-    /// Returns true if the handler has reached a stored step after this wait, up to the next wait or child. Later steps
-    /// prove nothing, because the new code may have added them in front of the wait.
+    /// Returns true if the handler has reached a stored step after this wait. The search skips unreached steps that
+    /// only run code (`StepKind::Run`), but ends at the next wait or child. Later steps prove nothing, because the new
+    /// code may have added them in front of the wait.
     fn continues_after(&self, wait: &StepRecord, is_reached: impl Fn(&str) -> bool) -> bool {
         let later = self.known.all().filter(|step| follows(step, wait));
         let deciding = later.filter(|step| step.kind != StepKind::Run || is_reached(step.name.as_str()));
@@ -207,7 +229,8 @@ impl<'a> StepSurvey<'a> {
     }
 }
 
-/// Returns true if an attempt has reached a step after the end of a wait.
+/// Returns true if an attempt has reached a step after the end of a wait. `position` is the order in which attempts
+/// have reached the steps. It differs from `number` for a signal that arrived before its wait began.
 fn follows(step: &StepRecord, wait: &StepRecord) -> bool {
     let was_reached = step.began.is_some() || step.attempt > 0;
     let has_ended_before_wait = (1..=wait.end_order).contains(&step.end_order);
@@ -219,8 +242,11 @@ async fn ends_round(cx: &TaskCx, error: &TaskError) -> bool {
     if let Some(suspension) = error.suspension() {
         return matches!(suspension, Suspension::Restart(_));
     }
+    // The error is the handler's choice if it is an ordinary failure of the work, not a panic or a broken rule, if it
+    // names no step, and if the journal has no error of its own with which the attempt must end.
     let is_handlers_choice =
         error.fault() == ErrorCause::Work && error.step().is_none() && cx.journal().halted_by().is_none();
+    // The failure is final unless the attempt was only declined, or the task will be retried.
     is_handlers_choice && error.decline().is_none() && (!error.is_retryable() || !has_retry(cx).await)
 }
 

@@ -40,6 +40,7 @@ impl Replica {
         message: image::Message,
         effects: &mut Effects,
     ) {
+        // An image is identified by its `last` entry, and `place` is the number of a chunk in it.
         if let image::Message::Want { last, place } = message {
             return self.snapshot_sender.wanted(from, last, place, effects);
         }
@@ -59,6 +60,7 @@ impl Replica {
             image::ImageWorkDone::Read { to, last, place, found } => {
                 self.snapshot_sender.read(now, to, (last, place), found, effects)
             }
+            // `turn` is the number of the transfer to which the chunk belongs.
             image::ImageWorkDone::Staged { turn, .. } => {
                 if let Err(why) = self.local_snapshots.staged(now, turn, effects) {
                     self.warn(why);
@@ -71,9 +73,12 @@ impl Replica {
     /// snapshot, so that a follower that is slightly behind needs no snapshot. It also keeps all entries after the
     /// images that other nodes still fetch.
     fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
+        // Tell the sender of chunks that there is a newer snapshot. It returns the last index of the oldest image that
+        // another node still fetches.
         let oldest_fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let kept_for_fetchers = oldest_fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
-        // `erasure_cut` limits the kept entries, so that the data of erased tasks leaves the log.
+        // After an erasure, `erasure_cut` lowers the number of kept entries, so that the erased data leaves the log. It
+        // is then told where the log begins, and lifts that limit once the erasure's entry is gone.
         let trailing =
             self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + kept_for_fetchers;
         self.step_consensus(now, consensus::Input::Saved { meta, trailing }, effects);
@@ -102,6 +107,7 @@ impl Replica {
         if self.consensus.is_installing() {
             self.local_snapshots.installing();
         } else {
+            // Consensus has not accepted the image. Drop it if the committed log has overtaken it.
             self.local_snapshots.forget_up_to(self.consensus.commit());
         }
     }
@@ -138,9 +144,14 @@ impl Replica {
         if state.version() > self.speaks {
             return self.stop(upgrade::too_old(state.version(), self.speaks), effects);
         }
-        // Replace the state, and then tell everything that follows the log entry by entry that entries were skipped.
+
+        // Replace the state. Freeing a large one is slow, so `heavy` may leave that to the thread for heavy entries.
         self.heavy.discard(std::mem::replace(&mut self.state, state));
         self.snapshot_sender.installed();
+
+        // Several parts follow the log entry by entry, and must learn that entries were skipped. In order, these are
+        // the watches of keys, the ZooKeeper gateway's copy of the tree, the task history, the list of the cluster's
+        // events, and the monitor that checks invariants.
         self.change_history = ChangeHistory::from(self.state.revision());
         self.note_tree_gap();
         self.skip_endings(GapCause::Snapshot);
@@ -148,6 +159,7 @@ impl Replica {
         self.event_history.obey_erasures(&self.state);
         self.monitor.skip_to(self.state.revision(), effects);
         effects.note(format!("installed a snapshot of the state at {}", meta.last));
+
         // `placed` has the clients that wait for entries, by index. Those up to the snapshot's end are removed.
         let later = self.placed.split_off(&meta.last.index.next());
         for (_, (_, waiters)) in std::mem::replace(&mut self.placed, later) {

@@ -1,10 +1,14 @@
 //! The records of all tasks, with their idempotency keys, counts, sizes and hash.
 //!
-//! A *record* is the stored form of one task: its definition, its state and its history. A change of its state takes
-//! two calls: `open` unpacks the record, and `set_state` changes it, updates all sums, and packs it again if possible.
-//! To *seal* a record is to update its hash, and the sum of all hashes (`digest`).
+//! A *record* is the stored form of one task: its definition, its state and its history. To save memory, it is usually
+//! *packed*, which means stored in encoded form (`StoredTask::Packed`, as opposed to `StoredTask::Whole`).
 //!
-//! To save memory, a record is usually *packed*, which means stored in encoded form (see `stored_task`).
+//! Beside the records, `Records` keeps sums over them: the number of tasks in each state, their total size, and the sum
+//! of their hashes (`digest`). Most of this file keeps these sums correct. For example, assigning a task takes two
+//! calls: `open` unpacks the record, and `set_state` changes it, updates all sums, and packs it again if possible.
+//!
+//! The *weight* of a record is the number of bytes that it counts for, which changes when it is packed or unpacked. To
+//! *seal* a record is to update its hash, and the sum of all hashes.
 //!
 //! The **backlog** consists of the tasks that have not ended, and of finished tasks that are stored only for the
 //! minimum time. It grows and shrinks with the load, and has its own limit, separate from the limit of the data that
@@ -133,9 +137,11 @@ impl Records {
     /// `unpacked` is a copy that the caller has already unpacked for reading, if it has one.
     pub(super) fn open(&mut self, id: TaskId, unpacked: Option<Record>) -> Result<&mut Record, Refused> {
         let stored = self.all.get_mut(&id).ok_or(Refused::NotFound)?;
+        // Take the unpacked form from the cache or from the caller, and decode the record only if neither has it.
         if stored.is_packed_and_pending() {
             let record = self.recent.remove(id).unwrap_or_else(|| {
                 let mut record = unpacked.unwrap_or_else(|| stored.record().into_owned());
+                // A decoded record lacks the hashes of its parts, which `seal` needs. `reopen` computes them.
                 record.reopen();
                 Arc::new(record)
             });
@@ -156,18 +162,21 @@ impl Records {
         record.options = options;
     }
 
-    /// Gives an [open](Self::open) record another state. `follow` is called with the record and its old state, before
-    /// the record is packed.
+    /// Gives an [open](Self::open) record another state. `on_changed` lets the caller see the changed record and its
+    /// old state before the record is packed, and its result is returned.
     pub(super) fn set_state<T>(
         &mut self,
         id: TaskId,
         state: TaskState,
         version: Version,
-        follow: impl FnOnce(&Record, &TaskState) -> T,
+        on_changed: impl FnOnce(&Record, &TaskState) -> T,
     ) -> T {
+        // Take the record's old weight out of the sums.
         let stored = self.all.get_mut(&id).expect("only a recorded task moves");
         let before = stored.weight(self.sizes.weights);
         self.sizes.resize_live(before, 0);
+
+        // Change the state, and update the hash and the counts.
         self.counts.attempts += u64::from(matches!(state, TaskState::Assigned { .. }));
         self.counts.results_recorded += u64::from(matches!(state, TaskState::Done { .. }));
         let record = stored.live_mut().expect("a task that has ended stays as it is");
@@ -176,14 +185,16 @@ impl Records {
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);
         self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
-        let (follow_result, account, prefix_sum) =
-            (follow(record, &old), SizeAccount::of(record), self.prefixes.sum_of(record));
-        // Packs the record, unless a worker has the task or its content is too large.
+        let result = on_changed(record, &old);
+
+        // Add the new weight, to the totals and to the sum for the prefix of the task's type. The weight is known only
+        // after `settle`, which packs the record unless a worker has the task or its content is too large.
+        let (account, prefix_sum) = (SizeAccount::of(record), self.prefixes.sum_of(record));
         stored.settle();
         let after = stored.weight(self.sizes.weights);
         self.sizes.add(account, after);
         prefix_sum.resize(before, after);
-        follow_result
+        result
     }
 
     /// Changes a record in any way but its state.
@@ -223,7 +234,8 @@ impl Records {
         self.counts.results_refused += 1;
     }
 
-    /// Recomputes the sizes of all records by other rules.
+    /// Recomputes the sizes of all records by the rules of another cluster version. Does nothing if the rules are the
+    /// same.
     pub(super) fn weigh(&mut self, weights: Weights) {
         let old = std::mem::replace(&mut self.sizes.weights, weights);
         // The records of finished tasks have the same size by all rules.

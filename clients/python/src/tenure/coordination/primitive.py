@@ -1,7 +1,10 @@
 """The requests that all primitives have in common: claim, read and watch.
 
-A *view* is a primitive's state as JSON. A watch is a generator (``Steps``) that yields ``PENDING`` after a poll without
-a value, so that both blocking and ``async`` callers can drive it.
+A ``Primitive`` sends these requests for one lock, election or similar object. A *view* is the primitive's state as
+JSON, with its ``revision`` and its ``holders``. If there are many holders, a response has only one page of them.
+
+A watch repeats a long poll through a ``Poller``. It is a generator (``Steps``) that yields ``PENDING`` after each poll
+without a value, so that both blocking and ``async`` callers can drive it.
 """
 
 from __future__ import annotations
@@ -63,7 +66,10 @@ class Primitive:
         return Claim(self.http, self.path, fields, guard, session, partial(self._open_session, ttl)).take(wait)
 
     def pinned(self) -> Primitive:
-        """Return the primitive in the current cluster, for requests with a revision: see :meth:`Transport.pinned`."""
+        """Return a copy whose requests fail if ``tenure dev`` restarts as another cluster.
+
+        Requests with a revision need this, because the revision would mean nothing in the new cluster.
+        """
         pinned = copy(self)
         pinned.http = self.http.pinned()
         return pinned
@@ -81,8 +87,10 @@ class Primitive:
         poller = Poller(self.http, end - time.monotonic())
 
         def steps() -> Steps[Any]:
-            yield (yield from self._next_view(poller, known))
+            view = yield from self._next_view(poller, known)
+            yield view
 
+        # `ready` runs the generator in this thread, and skips each `PENDING`.
         return next(ready(steps()))
 
     def holder_lists(self, timeout: float | None) -> Steps[list[Holder]]:
@@ -104,7 +112,9 @@ class Primitive:
             view = yield from self._next_view(poller, view)
 
     def _next_view(self, poller: Poller, known: Mapping[str, Any]) -> Generator[Pending, None, Any]:
+        """Wait for a view that differs from ``known``, and return it with all holders, or ``None`` at the timeout."""
         page = yield from poller.changed(self.path, known, "holders")
+        # `retry` repeats the requests for the remaining pages during an outage.
         return page and (yield from poller.retry(lambda: self._with_all_holders(page)))
 
     def _with_all_holders(self, view: Any) -> Any:

@@ -13,10 +13,14 @@
 //! So the changed sources are touched after the results have arrived. They keep their order among themselves. A rule of
 //! a makefile may also depend on a directory, so a directory that has gained or lost an entry is touched too.
 //!
+//! The results of a command arrive as one tar file. It also describes the *sent trees*, the files and directories that
+//! the command had received, so that they can be searched for changes. The caller is `Destination`, which unpacks the
+//! results into the directory `root`.
+//!
 //! Many input lines of `tenure map` may share a large directory tree, and searching it for changes after each result
 //! would take too long. So a pause follows each search, and `Destination` makes these calls:
 //!
-//! 1. It calls `note_results` when it has written the files of an archive.
+//! 1. It calls `note_results` when it has written the files of a tar file.
 //! 2. If `is_search_due`, it calls `search_and_touch`. Otherwise it calls `touch_known_sources`, which only touches the
 //!    sources that the last search has found.
 //! 3. It makes up for a postponed search when the pause has ended (see `search_timer.rs`), or when it is dropped.
@@ -58,7 +62,7 @@ pub(super) struct SourceToucher {
 type FileVersion = (u64, u64, u64);
 
 impl SourceToucher {
-    /// Notes that these files of an archive have been written.
+    /// Notes that these results have been written below `root`. `staging` is the unpacked tar file that they came in.
     pub(super) fn note_results<'a>(
         &mut self,
         staging: &Staging,
@@ -73,7 +77,8 @@ impl SourceToucher {
         for name in HashSet::<&Path>::from_iter(files.flat_map(|file| file.name.ancestors())) {
             self.written.extend(version_of(&root.join(name)).map(|version| (version, name.to_owned())));
         }
-        // A run may be endless, so the versions that no longer exist are forgotten.
+        // A run may be endless, so the versions that no longer exist are forgotten when the table is large. It must
+        // also have doubled since the last time, or every result could cause a scan of all files.
         if self.written.len() >= NAMES_MAX.max(2 * self.written_after_pruning) {
             self.prune(root);
         }
@@ -151,7 +156,8 @@ impl SourceToucher {
         let mut sources = BTreeSet::new();
         for file in changed.iter().filter(|file| is_source(file)) {
             sources.insert(file.path.clone());
-            // The time of `root` needs no change, because every fetch writes to that directory.
+            // For a new file, `added_to` is the closest directory above it that was sent. An empty name means `root`,
+            // whose time needs no change, because every fetch writes to that directory.
             sources.extend(file.added_to.clone().filter(|name| !name.as_os_str().is_empty()));
         }
         sources

@@ -1,8 +1,14 @@
 //! The process of a command, which is the leader of the command's Unix session.
 //!
+//! A command such as `make` starts further processes, and all of them must end when its attempt is stopped. So each
+//! command runs in a Unix session of its own, which its descendants inherit. A `GroupLeader` starts the command, sends
+//! signals to the whole session, and finally reaps the process.
+//!
 //! Some descendants leave that session by calling `setsid`, as daemons do. Their sessions are called *inner sessions*.
-//! They are found with the help of a *mark* ([`ProcessMark`]), which the command's processes inherit. The *janitor* is
-//! a helper process that kills the sessions of all commands if the node is killed.
+//! They are found with the help of a *mark* ([`ProcessMark`]), which the command's processes inherit.
+//!
+//! If the node itself is killed, it can stop nothing. For that case, a helper process called the *janitor* knows the
+//! sessions of all commands, and kills them.
 //!
 //! # Invariants
 //!
@@ -52,18 +58,21 @@ pub(super) struct OutputPipes {
 impl GroupLeader {
     /// Starts a command, and returns it with its pipes. On Linux, the command is killed when the calling thread ends.
     /// If it holds resources, its inner sessions end with it, because they would keep using those resources.
+    /// With `abort`, the caller can call off a start that is still in progress.
     pub(super) fn start(
         command: LaunchCommand,
         has_resources: bool,
         janitor: Option<Arc<Janitor>>,
         abort: Abort,
     ) -> io::Result<(Self, PipeWriter, OutputPipes)> {
+        // Each pipe is a pair of its read end (`.0`) and its write end (`.1`).
         let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
         let input_pipe = rustix::fs::fstat(&stdin.0)?.st_ino;
         let outputs = OutputPipes { stdout: receiver(stdout.0)?, stderr: receiver(stderr.0)? };
         let mut launch = Launch::new(command, [stdin.0.into(), stdout.1.into(), stderr.1.into()]);
         // The command gets the limit of open files that this process had before it raised its own.
         launch.open_files = open_files::before();
+        // The id of the new process is written to this pipe, so that the janitor learns of the session.
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
         launch.abort = abort;
         let mark = has_resources.then(|| NotedMark::new(janitor.clone()));
@@ -109,12 +118,12 @@ impl GroupLeader {
     }
 
     /// Returns true if the session has a filter, like `tee` or `sort`: a process whose stdin is a pipe other than the
-    /// input of the command.
+    /// input of the command. Such a process may still hold output, which would be lost if it were killed immediately.
     pub(super) fn has_filter(&self) -> bool {
         self.session().pipe_readers().iter().any(|(_, pipe)| *pipe != self.input_pipe)
     }
 
-    /// Asks the processes of the command to end.
+    /// Asks the processes of the command to end, with SIGTERM.
     pub(super) fn terminate(&self) {
         self.sessions().for_each(|session| session.terminate(session.leader()));
     }
@@ -196,7 +205,8 @@ fn receiver(pipe: PipeReader) -> io::Result<Receiver> {
 /// Reaps a child that has ended or was killed. After that, its id may belong to another process.
 fn reap(id: Pid, janitor: Option<&Janitor>) {
     // The janitor must forget the session first, or it could kill an unrelated session that reuses the id.
-    janitor.iter().for_each(|janitor| janitor.note(id, false));
+    let is_running = false;
+    janitor.iter().for_each(|janitor| janitor.note(id, is_running));
     // This fails only if the application has already reaped the child.
     let _ = waitpid(id, None);
 }

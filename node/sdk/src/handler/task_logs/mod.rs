@@ -10,8 +10,10 @@
 //! and the readers of one running attempt share. Output is *lost* if it was dropped because it could not be stored.
 //!
 //! Output takes this path: `AttemptLog::write` reserves buffer space, `WritingAttempt::send` queues the request, and
-//! `TaskLogStore::serve` passes it to `TaskLogStore::write`. A variable called `source` is the `WritingAttempt` from
-//! which output comes.
+//! `TaskLogStore::serve` passes it to `TaskLogStore::write`.
+//!
+//! Each attempt has one *whole* log, in which stdout and stderr are mixed. Each of the two may also be stored a second
+//! time, as a *separate stream*, for readers that want only that stream.
 //!
 //! # Invariants
 //!
@@ -57,6 +59,7 @@ pub struct TaskLogs {
     requests: mpsc::Sender<WriteRequest>,
 }
 
+/// The state that all clones of `TaskLogs` share with the writer thread.
 struct TaskLogStore {
     directory: Option<PathBuf>,
     limits: LogLimits,
@@ -75,13 +78,13 @@ struct WritingAttempt {
     state: Mutex<AttemptLogState>,
     /// Announces each change of the state. A reader calls `notified` before it reads the state, and so misses none.
     changed: Notify,
-    /// The position of the next output. Once there is output, only the thread that writes changes it.
+    /// The position of the next output in the whole log. Once there is output, only the writer thread changes it.
     position: AtomicU64,
     /// The number of bytes so far in each separate [`OutputStream`].
     streams: [AtomicU64; 2],
     /// The number of bytes that were lost since the last output that was stored.
     lost: AtomicU64,
-    /// True if the disk was too slow for the last output.
+    /// True if the last output found no buffer space, because the disk was too slow.
     is_slow: AtomicBool,
 }
 
@@ -95,10 +98,11 @@ struct AttemptLogState {
 
 /// Output for the thread that writes.
 struct WriteRequest {
-    source: Arc<WritingAttempt>,
+    writing: Arc<WritingAttempt>,
     bytes: Bytes,
     /// The separate stream to which the bytes are also written, and their position in it.
-    copy: Option<(OutputStream, u64)>,
+    stream_position: Option<(OutputStream, u64)>,
+    /// The reserved buffer space, which is freed when the request has been handled.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -139,9 +143,9 @@ impl TaskLogs {
             return AttemptLog::default();
         }
         let (state, changed, position, streams, lost, is_slow) = Default::default();
-        let source = Arc::new(WritingAttempt { attempt, owner, state, changed, position, streams, lost, is_slow });
-        self.store.running.lock().insert(attempt, Arc::clone(&source));
-        AttemptLog { target: Some((self.clone(), source)), stream: None }
+        let writing = Arc::new(WritingAttempt { attempt, owner, state, changed, position, streams, lost, is_slow });
+        self.store.running.lock().insert(attempt, Arc::clone(&writing));
+        AttemptLog { target: Some((self.clone(), writing)), stream: None }
     }
 
     /// Returns output from this position on, as soon as there is any, or the attempt has ended, or the wait has
@@ -152,13 +156,13 @@ impl TaskLogs {
 
     /// Like [`Self::read`], but `view` can select one stream, or only the end of the output.
     pub async fn read_view(&self, attempt: Attempt, mut view: LogView, mut from: u64, wait: Duration) -> Part {
-        let source = self.store.source(attempt);
+        let writing = self.store.find_running(attempt);
         let mut expiry = std::pin::pin!(tokio::time::sleep(wait));
         let mut is_expired = wait.is_zero();
         loop {
-            let changed = source.as_ref().map(|source| source.changed.notified());
+            let changed = writing.as_ref().map(|writing| writing.changed.notified());
             // The state is read before the data. So if the attempt had ended, the data is complete.
-            let has_ended = source.as_ref().is_none_or(|source| source.state().has_ended());
+            let has_ended = writing.as_ref().is_none_or(|writing| writing.state().has_ended());
             let store = Arc::clone(&self.store);
             let found = tokio::task::spawn_blocking(move || store.read(attempt, view, from)).await;
             // This fails only if the process is ending.
@@ -180,8 +184,8 @@ impl TaskLogs {
 
     /// Returns the end of an attempt's output, at most 256 KiB. Waits up to a second for output that is not stored yet.
     pub async fn tail(&self, attempt: Attempt) -> Option<Part> {
-        if let Some(source) = self.store.source(attempt) {
-            let _ = tokio::time::timeout(TAIL_TIMEOUT, source.stored()).await;
+        if let Some(writing) = self.store.find_running(attempt) {
+            let _ = tokio::time::timeout(TAIL_TIMEOUT, writing.stored()).await;
         }
         let store = Arc::clone(&self.store);
         let found = tokio::task::spawn_blocking(move || store.table().tail(TaskLogId::whole(attempt), PART_MAX))
@@ -208,7 +212,8 @@ impl TaskLogs {
 impl TaskLogStore {
     /// Stores output and watches the disk, until the last sender has ended.
     fn serve(&self, requests: &mpsc::Receiver<WriteRequest>) {
-        let Some(data) = self.directory.as_deref().and_then(Path::parent) else {
+        // The logs are in a subdirectory of the data directory. If they are in memory, there is no disk to watch.
+        let Some(data_directory) = self.directory.as_deref().and_then(Path::parent) else {
             return requests.iter().for_each(|request| self.write(request));
         };
         let (mut checked_at, mut had_space_at) = (Instant::now(), Instant::now());
@@ -221,7 +226,7 @@ impl TaskLogStore {
             if checked_at.elapsed() >= DISK_CHECK_INTERVAL {
                 checked_at = Instant::now();
                 if self.free_disk_space(
-                    data,
+                    data_directory,
                     if had_space_at.elapsed() < SHORTAGE_GRACE { Worth::TaskLog } else { Worth::History },
                 ) {
                     had_space_at = checked_at;
@@ -230,18 +235,22 @@ impl TaskLogStore {
         }
     }
 
-    /// Evicts files of tasks, up to the importance `up_to`, if the replicated log or another program has left too
-    /// little disk space. `Worth::TaskLog` stands for the logs of attempts, and `Worth::History` also includes the logs
-    /// of failed attempts and the task history. Returns true if there is enough space.
-    fn free_disk_space(&self, data: &Path, up_to: Worth) -> bool {
-        if DiskShortage::of(data, 0).exists() {
-            // Reports are the files into which running commands write their effects and their progress.
-            spare::trim_reports(data);
+    /// Evicts files of tasks if the replicated log or another program has left too little disk space. Returns true if
+    /// there is enough space afterwards.
+    ///
+    /// `up_to` is the most valuable kind of file that may be evicted. `Worth::TaskLog` stands for the logs of attempts,
+    /// and `Worth::History` also includes the logs of failed attempts and the task history.
+    fn free_disk_space(&self, data_directory: &Path, up_to: Worth) -> bool {
+        // In each of these calls, `0` is the number of additional bytes that must fit on the disk.
+        if DiskShortage::of(data_directory, 0).exists() {
+            // Shrink the files into which running commands write their effects and their progress.
+            spare::trim_reports(data_directory);
+            // The table evicts logs before `make_room` does, because only the table knows who owns them.
             if self.table.get().is_some() {
-                self.table().free_disk_space(data, 0);
+                self.table().free_disk_space(data_directory, 0);
             }
         }
-        spare::make_room(data, 0, up_to)
+        spare::make_room(data_directory, 0, up_to)
     }
 
     fn read(&self, attempt: Attempt, view: LogView, offset: u64) -> LogExcerpt {
@@ -250,54 +259,54 @@ impl TaskLogStore {
     }
 
     /// Stores output. Called on the thread that writes.
-    fn write(&self, WriteRequest { source, bytes, copy, _permit }: WriteRequest) {
-        let lost = source.lost.swap(0, Ordering::Relaxed);
+    fn write(&self, WriteRequest { writing, bytes, stream_position, _permit }: WriteRequest) {
+        let lost = writing.lost.swap(0, Ordering::Relaxed);
         let why = "the disk or the connection was too slow, or the disk is full";
         let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
         let len = bytes.len() as u64;
         // After a loss, the note comes first. If even the note cannot be stored, the new bytes are lost, too.
-        if lost > 0 && !self.append(&source, lost, note().as_bytes()) {
-            source.lost.fetch_add(lost + len, Ordering::Relaxed);
-        } else if !self.append(&source, 0, &bytes) {
-            source.lost.fetch_add(len, Ordering::Relaxed);
+        if lost > 0 && !self.append(&writing, lost, note().as_bytes()) {
+            writing.lost.fetch_add(lost + len, Ordering::Relaxed);
+        } else if !self.append(&writing, 0, &bytes) {
+            writing.lost.fetch_add(len, Ordering::Relaxed);
         }
-        if let Some((stream, at)) = copy {
+        if let Some((stream, at)) = stream_position {
             // An error is ignored. It leaves a gap in the stream, which a reader notices.
             let _ = self.table().append(
-                TaskLogId { attempt: source.attempt, stream: Some(stream) },
-                source.owner,
+                TaskLogId { attempt: writing.attempt, stream: Some(stream) },
+                writing.owner,
                 at,
                 &bytes,
             );
         }
-        source.change(|state| state.waiting -= 1);
-        self.forget(&source);
+        writing.change(|state| state.waiting -= 1);
+        self.forget(&writing);
     }
 
     /// Stores bytes after a gap of this length. Returns true if that has succeeded.
-    fn append(&self, source: &WritingAttempt, gap: u64, bytes: &[u8]) -> bool {
-        let at = source.position.load(Ordering::Relaxed) + gap;
-        let stored = self.table().append(TaskLogId::whole(source.attempt), source.owner, at, bytes);
+    fn append(&self, writing: &WritingAttempt, gap: u64, bytes: &[u8]) -> bool {
+        let at = writing.position.load(Ordering::Relaxed) + gap;
+        let stored = self.table().append(TaskLogId::whole(writing.attempt), writing.owner, at, bytes);
         match &stored {
-            Ok(()) => source.position.store(at + bytes.len() as u64, Ordering::Relaxed),
+            Ok(()) => writing.position.store(at + bytes.len() as u64, Ordering::Relaxed),
             Err(error) => {
-                tracing::debug!(attempt = %source.attempt, %error, "the output of an attempt cannot be stored")
+                tracing::debug!(attempt = %writing.attempt, %error, "the output of an attempt cannot be stored")
             }
         }
         stored.is_ok()
     }
 
     /// Removes an attempt from the running ones if it has ended and all of its output is stored.
-    fn forget(&self, source: &Arc<WritingAttempt>) {
-        if source.state().has_ended()
-            && let Entry::Occupied(known) = self.running.lock().entry(source.attempt)
-            && Arc::ptr_eq(known.get(), source)
+    fn forget(&self, writing: &Arc<WritingAttempt>) {
+        if writing.state().has_ended()
+            && let Entry::Occupied(known) = self.running.lock().entry(writing.attempt)
+            && Arc::ptr_eq(known.get(), writing)
         {
             known.remove();
         }
     }
 
-    fn source(&self, attempt: Attempt) -> Option<Arc<WritingAttempt>> {
+    fn find_running(&self, attempt: Attempt) -> Option<Arc<WritingAttempt>> {
         self.running.lock().get(&attempt).cloned()
     }
 
@@ -327,61 +336,62 @@ impl AttemptLog {
 
     /// Stores output. Waits for a slow disk, at most for `TIMEOUT`.
     pub(crate) async fn write(&self, bytes: &[u8]) {
-        let Some((logs, source)) = &self.target else { return };
+        let Some((logs, writing)) = &self.target else { return };
         for chunk in bytes.chunks(CHUNK_MAX) {
             let permit = match logs.try_reserve(chunk) {
-                None if !source.is_slow.load(Ordering::Relaxed) => {
+                // The buffer is full. If the previous chunk found no space either, this one is dropped without a wait.
+                None if !writing.is_slow.load(Ordering::Relaxed) => {
                     let permit = Arc::clone(&logs.store.buffer_space).acquire_many_owned(cost(chunk));
                     tokio::time::timeout(TIMEOUT, permit).await.ok().and_then(Result::ok)
                 }
                 permit => permit,
             };
-            source.send(logs, self.stream, chunk, permit);
+            writing.send(logs, self.stream, chunk, permit);
         }
     }
 
     /// Stores output without waiting.
     pub fn write_now(&self, bytes: &[u8]) {
-        let Some((logs, source)) = &self.target else { return };
-        bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, self.stream, chunk, logs.try_reserve(chunk)));
+        let Some((logs, writing)) = &self.target else { return };
+        bytes.chunks(CHUNK_MAX).for_each(|chunk| writing.send(logs, self.stream, chunk, logs.try_reserve(chunk)));
     }
 
     /// Returns true if the attempt has written any output.
     #[must_use]
     pub fn has_output(&self) -> bool {
-        self.target.as_ref().is_some_and(|(_, source)| source.state().has_output)
+        self.target.as_ref().is_some_and(|(_, writing)| writing.state().has_output)
     }
 
     /// Begins the output at this position, because another node has what came before. Call it before any output.
     pub fn begin_at(&self, position: u64) {
-        if let Some((_, source)) = &self.target {
-            source.position.store(position, Ordering::Relaxed);
+        if let Some((_, writing)) = &self.target {
+            writing.position.store(position, Ordering::Relaxed);
         }
     }
 
     /// Notes that `count` bytes of output are missing at the current position.
     pub fn skip(&self, count: u64) {
-        if let Some((_, source)) = &self.target {
-            source.lost.fetch_add(count, Ordering::Relaxed);
+        if let Some((_, writing)) = &self.target {
+            writing.lost.fetch_add(count, Ordering::Relaxed);
         }
     }
 
     /// Ends the output. Later output is dropped.
     pub fn close(&self) {
-        if let Some((logs, source)) = &self.target {
-            if source.lost.load(Ordering::Relaxed) > 0 {
+        if let Some((logs, writing)) = &self.target {
+            if writing.lost.load(Ordering::Relaxed) > 0 {
                 // The note about lost bytes is written with the next output, so an empty write forces it.
-                source.send(logs, None, &[], logs.try_reserve(&[]));
+                writing.send(logs, None, &[], logs.try_reserve(&[]));
             }
-            source.change(|state| state.is_closed = true);
-            logs.store.forget(source);
+            writing.change(|state| state.is_closed = true);
+            logs.store.forget(writing);
         }
     }
 }
 
 impl std::fmt::Debug for AttemptLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("AttemptLog").field(&self.target.as_ref().map(|(_, source)| source.attempt)).finish()
+        f.debug_tuple("AttemptLog").field(&self.target.as_ref().map(|(_, writing)| writing.attempt)).finish()
     }
 }
 
@@ -423,7 +433,8 @@ impl WritingAttempt {
         permit: Option<OwnedSemaphorePermit>,
     ) {
         let len = chunk.len() as u64;
-        let copy = stream.map(|stream| (stream, self.streams[stream as usize].fetch_add(len, Ordering::Relaxed)));
+        let stream_position =
+            stream.map(|stream| (stream, self.streams[stream as usize].fetch_add(len, Ordering::Relaxed)));
         self.is_slow.store(permit.is_none(), Ordering::Relaxed);
         let Some(permit) = permit else {
             self.lost.fetch_add(len, Ordering::Relaxed);
@@ -437,9 +448,9 @@ impl WritingAttempt {
         if is_open {
             // The thread ends only after the last sender.
             let _ = logs.requests.send(WriteRequest {
-                source: Arc::clone(self),
+                writing: Arc::clone(self),
                 bytes: chunk.to_vec().into(),
-                copy,
+                stream_position,
                 _permit: permit,
             });
         }

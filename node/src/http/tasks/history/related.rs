@@ -36,9 +36,10 @@ pub(super) struct RelatedSearch<'a> {
 /// The tasks that derive from some named tasks, directly or indirectly.
 #[derive(Default)]
 pub(super) struct Related {
-    /// The children, hooks and undo tasks and their replays, each with its named task.
+    /// The children, hooks and undo tasks at any depth, and their replays. The value is the named task from which the
+    /// key derives.
     pub(super) parts: BTreeMap<TaskId, TaskId>,
-    /// The replays of the named tasks themselves, each with its named task.
+    /// The replays of the named tasks themselves. The value is the task that was replayed.
     pub(super) replays: BTreeMap<TaskId, TaskId>,
 }
 
@@ -83,8 +84,8 @@ impl<'a> RelatedSearch<'a> {
                 if named.contains(&task) || related.parts.contains_key(&task) {
                     continue;
                 }
-                // The root is the named task from which this task derives. The replays of a root are not searched
-                // further.
+                // The root is the named task from which this task derives. It is either one of the task's sources, or
+                // was recorded for that source in an earlier generation. The search stops at the replays of a root.
                 let root_of = |source: &TaskId| named.get(source).or_else(|| related.parts.get(source)).copied();
                 let Some(root) = found.sources.iter().find_map(root_of) else { continue };
                 if found.replay_of == Some(root) {
@@ -99,7 +100,8 @@ impl<'a> RelatedSearch<'a> {
         Ok(related)
     }
 
-    /// Returns the given tasks from which others may derive, with the dates of their submissions.
+    /// Returns the given tasks from which others may derive, with the dates of their submissions. A task that the
+    /// history does not know is included without a date.
     async fn possible_sources(&self, tasks: &BTreeSet<TaskId>) -> Result<Vec<(TaskId, Option<UnixTime>)>, Error> {
         let mut sources: BTreeMap<TaskId, Option<UnixTime>> = tasks.iter().map(|task| (*task, None)).collect();
         for chunk in Vec::from_iter(tasks.iter().copied()).chunks(PART) {
@@ -186,9 +188,10 @@ impl From<&PastTask> for RelatedTask {
 }
 
 /// Returns true unless a task has succeeded at its first attempt without children, or was cancelled before it began.
+/// Hooks, undo tasks and replays arise only from work that has failed or was interrupted.
 fn may_be_source(task: &PastTask) -> bool {
     task.has_children || !matches!((task.stage, task.attempts), (TaskStage::Done, 1) | (TaskStage::Cancelled, 0))
 }
 
-/// The greatest number of tasks that one query or one erasure names.
+/// The size of a batch: the greatest number of tasks that one query or one erasure names.
 pub(super) const PART: usize = 1_000;

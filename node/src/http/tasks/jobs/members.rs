@@ -1,7 +1,8 @@
 //! The routes that list the tasks of a job, and group its failures.
 //!
 //! A *member* is a numbered position in a job, with its current task. `NamedJob` is the job that a request names, and
-//! its `calls` are the requests about that job.
+//! its `calls` are the requests about that job. Its method `answer` awaits such a call, and adds the job's name to an
+//! error. The module `answer` is unrelated: it converts jobs and members into the documents of responses.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use crate::http::tasks::dead_groups::{PAGES_MAX, shortened};
 use crate::http::tasks::error_pattern::pattern_of;
 use crate::http::tasks::task::{LIST_MAX, WAIT_MAX};
 
+/// Responds with one page of a job's tasks. With `wait`, the request is a long poll for tasks that have finished.
 pub(super) async fn list(
     state: HttpState,
     headers: HeaderMap,
@@ -30,6 +32,7 @@ pub(super) async fn list(
 ) -> HandlerResult<JobTasks> {
     let job = NamedJob::new(&state, &headers, name, query.id);
     let (range, wait) = (range(&query)?, query.wait.unwrap_or_default().min(WAIT_MAX));
+    // The second read, which does not wait, is used only if this node begins to stop during the first.
     let page =
         job.waited(&headers, wait, job.calls.members(range, wait), job.calls.members(range, Duration::ZERO)).await?;
     let calendar = state.calendar().await;
@@ -72,6 +75,7 @@ fn range(query: &JobTasksQuery) -> HandlerResult<MemberRange> {
     Ok(range)
 }
 
+/// Responds with the failed and lost tasks of a job, grouped by error. It reads at most `PAGES_MAX` pages of them.
 pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<JobFailures> {
     let job = NamedJob::new(&state, &headers, name, None);
     let mut range = MemberRange::new(1, LIST_MAX, MemberFilter::Dead);
@@ -97,6 +101,7 @@ struct MemberGroups(BTreeMap<(types::TaskState, String), JobFailureGroup>);
 impl MemberGroups {
     fn add(&mut self, MemberView { number, task, source, .. }: &MemberView) {
         let error = if let TaskState::Failed { message, .. } = &task.state { message.as_str() } else { "" };
+        // The pattern leaves out the parts of a message that vary between tasks, so that similar errors share a group.
         let key = ((&task.state).into(), shortened(&pattern_of(error)));
         let group = self.0.entry(key).or_insert_with_key(|(state, pattern)| JobFailureGroup {
             state: state.clone(),
@@ -108,6 +113,7 @@ impl MemberGroups {
         group.count += 1;
         if group.numbers.len() < NUMBERS_MAX {
             group.numbers.push(*number);
+            // `source` is the input line from which the client has created the member, if it is known.
             group.lines.push(source.as_ref().map_or(*number, |line| line.number));
         }
     }

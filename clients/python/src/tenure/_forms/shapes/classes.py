@@ -1,17 +1,27 @@
 """The shapes of classes that are not containers, and of literals.
 
-A *shape* is a parsed annotation (see :mod:`.base`). Its method ``restore`` converts a decoded value to the annotated
-type, for example the string ``"2030-01-01"`` to a ``date``. ``Instance.restore`` accepts the instances of its class,
-and passes any other value to ``_from_other``, which most subclasses override.
+Suppose that a task has the parameter ``day: date``, and a client in another language sends ``"2030-01-01"``. The
+annotation is parsed into a *shape*, here ``Parsed(date)``, whose method ``restore`` converts the string to a ``date``.
+A Python sender runs ``restore``, too, to find out in advance which types the receiver could not restore.
+
+Read ``Instance`` first. Its ``restore`` accepts the instances of its class, and passes any other value to
+``_from_other``, which most subclasses override. Each shape also tells its callers three things:
+
+* ``unchanged``: the classes whose instances ``restore`` would return as they are, so that the call can be skipped.
+* ``is_scalar``: true if no JSON object can stand for a value of this shape.
+* ``own_classes``: the classes that the annotation names.
 
 ``notes`` carries the settings and the findings of one conversion:
 
 * ``notes.converts`` allows conversions from plain JSON, as in the example.
 * ``notes.distance`` grows for each value that does not have exactly the annotated type, so that a union can choose its
   closest alternative.
-* ``notes.reject`` records a mismatch in ``notes.misfit``. A mismatch is *doubtful* if it can arise although sender and
-  receiver have the same code.
+* ``notes.reject`` does not raise. It records a mismatch in ``notes.misfit``, and returns the value unchanged. A
+  mismatch is *doubtful* if it can arise although sender and receiver have the same code.
 * ``notes.loss`` warns the sender of a type that the receiver cannot restore.
+
+``as_received`` returns a value as it would be after a trip through JSON, where a tuple becomes a list, for example.
+``PLAIN`` has the classes of JSON's scalars, such as ``str`` and ``int``.
 """
 
 from __future__ import annotations
@@ -49,6 +59,7 @@ class Instance(Shape):
         if type(value) in self.unchanged:
             return value
         notes.distance += 1
+        # `as_builtin` turns a number of numpy or a lazy string of Django into a built-in value.
         return value if isinstance(value, self._cls) else self._from_other(as_builtin(value), notes)
 
     def _from_other(self, value: Any, notes: Notes) -> Any:
@@ -64,6 +75,7 @@ class Instance(Shape):
         return notes.reject(value, self.name, is_doubtful=any(it.__name__ == self.name for it in type(value).__mro__))
 
     def _built(self, build: Callable[[Any], Any], value: Any) -> Any:
+        """Return ``build(value)``, and turn any failure into a ``ValueError``."""
         try:
             return build(value)
         except Exception:
@@ -89,11 +101,15 @@ class EnumMember(Instance):
         if plain is None or type(plain) not in PLAIN:
             return self._reject(value, notes)
         member = self._built(self._cls, plain)
+        # A pydantic model with `use_enum_values` holds the values instead of the members, so they are only validated.
         return value if notes.has_enum_values else member
 
 
 class Subclass(Instance):
-    """A subclass that is sent as its base class. Only those from numpy and pandas are known to be restorable."""
+    """A subclass that is sent as its ``base`` class, such as ``class UserId(str)``, which arrives as a ``str``.
+
+    Only the classes of numpy and pandas are known to be restorable from such a value.
+    """
 
     def __init__(self, cls: type, base: Any) -> None:
         super().__init__(cls)
@@ -106,6 +122,7 @@ class Subclass(Instance):
 
     def restore(self, value: Any, notes: Notes) -> Any:
         if isinstance(value, self._cls):
+            # A class with a registered decoder keeps its type, so the sender needs no warning.
             if notes.is_sending and not self._is_restored and not decoder_of(self._cls):
                 notes.loss = notes.loss or f"a `{self.name}` arrives as a `{self._base.__name__}`"
             return value
@@ -158,6 +175,7 @@ class Model(Instance):
         return value if models.is_instance(value, self._cls) else super().restore(value, notes)
 
     def _from_other(self, value: Any, notes: Notes) -> Any:
+        # A root model wraps a single value of any type, so it need not arrive as an object.
         is_root = getattr(self._cls, "__pydantic_root_model__", False) and value is not None
         if not (notes.converts and (isinstance(value, dict) or is_root)):
             return self._reject(value, notes)
@@ -175,6 +193,7 @@ class LiteralValues(Shape):
 
     def __init__(self, values: Sequence[Any]) -> None:
         self.name = f"Literal[{', '.join(map(repr, values))}]"
+        # Each constant is found by its received form. The type is part of the key, because `1 == True` in Python.
         self._values = {(type(as_received(value)), as_received(value)): value for value in values}
 
     @property

@@ -1,19 +1,27 @@
 """The steps of a task in memory, for tests.
 
-There are two implementations of ``Store`` (``records.py``). ``LocalStore`` imitates a cluster over several attempts,
-and ``EagerStore`` ends each step immediately, for a function that is called directly.
+A workflow saves each of its steps through a ``Store`` (``records.py``), which normally sends it to the cluster. This
+file has two stores that need no cluster. Most of their methods return the step as it is stored.
+
+* ``LocalStore`` imitates a cluster over several attempts, with a simulated clock. When the function has to wait, for
+  example in a sleep of one day, its attempt ends. ``advance`` then moves the clock by a day, and the next attempt finds
+  the sleep finished.
+* ``EagerStore`` ends each step immediately, for a function that is called directly. Its methods have the same meanings
+  as the methods of ``LocalStore``, so read that class first.
 
 In a ``LocalStore``, events happen only while the task waits: first the signals of the test arrive, then children end,
 and then the clock jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead.
 Of several awaited steps, the one that the function began first gets its event first.
 
-A *round* is the life of a task from one ``restart`` to the next. A wait for a signal is *withdrawn* when the function
-has stopped awaiting it, and its signal then returns to the queue, the ``Inbox`` (see ``abandoned.py``).
+The *record* of a step is a dictionary like the one that a cluster returns. Its main fields are:
 
-The *record* of a step is a dictionary like the one that a cluster returns. Its ``kind`` is ``run`` for code, ``sleep``,
-``signal`` or ``children``. A wait may race other steps: ``of`` names the signals and steps that can end it, and
-``winner`` is the step that did. A wait whose time has passed has the state ``elapsed``. ``end_order`` numbers the steps
-in the order of their ends, and ``is_resting`` is true during the delay before a step's next try.
+* ``kind``: ``run`` for code, ``sleep``, ``signal`` or ``children``. A *wait* is a ``sleep`` or a ``signal`` step.
+* ``state``: ``pending``, ``done``, ``failed``, or ``elapsed`` for a wait whose time has passed.
+* ``of``: the names of the signals and other steps that can end a wait. If a step has ended it, that is its ``winner``.
+* ``end_order``: the position of the step in the order in which the steps have ended.
+* ``is_resting``: true during the delay before the next try of a step's code.
+* ``can_withdraw``: true for a wait for signals that is open, or that has taken a signal. Such a wait is *withdrawn*
+  when the function has stopped awaiting it, and its signal then returns to the ``Inbox``, which has the test's signals.
 """
 
 from __future__ import annotations
@@ -56,7 +64,7 @@ RunChild = Callable[[Call[Any], Mapping[str, Any]], Mapping[str, Any]]
 
 @dataclass
 class _Round:
-    """The part of a store that a restart discards. The keys are names of steps."""
+    """The data that a store discards when the workflow calls ``restart``. The keys are names of steps."""
 
     steps: dict[str, dict[str, Any]] = field(default_factory=dict)
     undos: dict[str, Described] = field(default_factory=dict)
@@ -75,8 +83,9 @@ class _Round:
 
 
 class LocalStore:
-    """The steps of a task at this ``level`` of its tree, with the rules and the limits of a cluster.
+    """The steps of a task, with the rules and the limits of a cluster.
 
+    ``level`` is the depth of the task in its tree of parents and children.
     For an undo task, ``undone`` is the record of the step that it undoes.
     """
 
@@ -100,15 +109,18 @@ class LocalStore:
             return [{**it, "is_unreceived": name in self.round.unreceived} for name, it in self.round.steps.items()]
 
     def announce(self, name: str) -> None:
+        """Record that the code of a step without an undo task is about to run."""
         with self._lock:
             self._open(name, "run")
 
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
+        """Record the undo task of a step whose code is about to run."""
         with self._lock:
             self._note_undo(name, undo)
             return dict(self._open(name, "run"))
 
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
+        """End a step with the output or the error of its code, unless it has already ended."""
         with self._lock:
             check_limit(len(outcome.get("effects", ())), EFFECTS_MAX, f"effects of the step `{name}`")
             step = self._open(name, "run")
@@ -117,6 +129,7 @@ class LocalStore:
             return dict(step)
 
     def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
+        """Record that the code of a step has failed ``tries`` times, and may run again after ``pause_ms``."""
         with self._lock:
             self._open(name, "run").update(tries=tries, last_error=error, is_resting=pause_ms > 0)
             self.failures = 0
@@ -125,7 +138,7 @@ class LocalStore:
             return dict(self.round.steps[name])
 
     def blame(self, name: str) -> None:
-        """Do nothing, because these steps have no replay."""
+        """Do nothing. A cluster notes the step that a replay must run again, but this task is never replayed."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         """Begin a wait, or return its record. ``end`` says what ends it: ``until``, ``timeout_ms`` or ``of``."""
@@ -133,6 +146,7 @@ class LocalStore:
             if name not in self.round.steps or name in self.round.withdrawn:
                 self._begin_wait(name, kind, end)
             elif (step := self.round.steps[name])["state"] == "pending" and step["of"] and "of" in end:
+                # The wait is still open, and the code may list other signals and steps for it this time.
                 step["of"] = end["of"]
                 self._end_by_finished_step(name)
             return dict(self.round.steps[name])
@@ -140,6 +154,7 @@ class LocalStore:
     def add_children(
         self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
+        """Begin a step with child tasks. They run only when the task waits, in ``advance``."""
         check_limit(len(new), CHILDREN_MAX, f"children of the step `{name}`")
         check_limit(self._level + 1, LEVELS_MAX, "levels of tasks")
         children: list[Described] = [(call, describe_member(call, (), options)) for call, _ in new]
@@ -156,11 +171,16 @@ class LocalStore:
         return ends
 
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
+        """Record a task that is independent of this one, once for each idempotency key. Returns a made-up id."""
         with self._lock:
             self.spawned.setdefault(key, (call, describe(call, (), {**options, "key": key})))
             return f"t{[*self.spawned].index(key) + 1}"
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+        """Record that the step ``name`` has ended before the ``losers``, which were awaited together with it.
+
+        ``is_open`` is true if a loser may still return to the function. Returns true, because this store keeps losers.
+        """
         with self._lock:
             step = self.round.steps[name]
             known = [*dict.fromkeys([*step.get("losers", ()), *losers])]
@@ -168,15 +188,17 @@ class LocalStore:
             return True
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
+        """Take back a wait for a signal. Unless it ``is_cancelled``, it keeps a signal that code has received."""
         name = record["name"]
         with self._lock:
             step = self.round.steps[name]
-            # `can_withdraw` is true for a wait for signals that is open, or that has taken a signal.
             if step.get("can_withdraw") and (is_cancelled or name in self.round.unreceived):
                 self._inbox.put_back(name)
                 self.round.size -= len(step.get("output", "").encode())
                 self.round.timers.pop(name, None)
                 self.round.unreceived.discard(name)
+
+                # The step becomes an unreached wait again, and keeps its number and its deadline (`due`).
                 self.round.withdrawn[name] = step["due"]
                 until = datetime.fromtimestamp(step["due"], timezone.utc).isoformat()
                 fields = {"number": step["number"], "attempt": 1, "is_reached": False, "until": until}
@@ -189,9 +211,9 @@ class LocalStore:
 
     def pass_time(self, names: Sequence[str], seconds: float) -> None:
         """Let the events of this many seconds happen, or stop earlier when one of these steps is ready."""
-        end = self._now + seconds
-        if not self.advance(names, end):
-            self._now = end
+        deadline = self._now + seconds
+        if not self.advance(names, deadline):
+            self._now = deadline
 
     def note_received(self) -> None:
         """Note that the function may have used the signals of all waits: it has continued, or its attempt has ended."""
@@ -232,9 +254,13 @@ class LocalStore:
         self._inbox.restart()
 
     def advance(self, names: Sequence[str], end: float = math.inf) -> bool:
-        """Let events happen until one of these steps is ready. Returns false if the time ``end`` comes first."""
+        """Let events happen until one of these steps has ended, or may try its code again.
+
+        Returns false if no event is left, or if the time ``end`` comes first.
+        """
         timers, unstarted = self.round.timers, self.round.unstarted
         with self._lock:
+            # The function is waiting for these steps, so it has not received their signals.
             self.round.unreceived.update(name for name in names if self.round.steps[name].get("can_withdraw"))
         while True:
             with self._lock:
@@ -244,15 +270,20 @@ class LocalStore:
                 if any(map(self._end_by_finished_step, waits)) or any(map(self._end_by_signal, waits)):
                     continue
                 # No wait can end immediately. Run children if there are any, and otherwise jump to the next timer.
-                if (children := next(iter(_in_order(unstarted, names)), None)) is None:
-                    if not waits or timers[(name := min(waits, key=timers.__getitem__))] > end:
+                step_with_children = next(iter(_in_order(unstarted, names)), None)
+                if step_with_children is None:
+                    if not waits:
                         return False
-                    self._fire_timer(name)
+                    earliest = min(waits, key=timers.__getitem__)
+                    if timers[earliest] > end:
+                        return False
+                    self._fire_timer(earliest)
                     continue
-            self._run_children(children)
+            # The children run outside the lock.
+            self._run_children(step_with_children)
 
     def _end_by_finished_step(self, name: str) -> bool:
-        """End a wait with the first of its sleeps and children that has ended. Returns true if there is one."""
+        """End a wait if a sleep or a step with children in its list ``of`` has ended. Returns true in that case."""
         sources = self.round.steps[name].get("of", ())
         ended = (it for it in self.round.ended if it in sources) if sources else ()
         winner = next((it for it in ended if self.round.steps[it]["kind"] in ("sleep", "children")), None)
@@ -288,8 +319,10 @@ class LocalStore:
         self.round.ended.append(name)
         step = self.round.steps[name]
         step.update(fields, state=state, end_order=len(self.round.ended), ended_at=_date())
+        # `took_ms` is the running time of the step's code, which may have begun before its record was created.
         if "took_ms" in fields:
             step["began_at"] = min(step["began_at"], _date(fields["took_ms"]))
+        # A step without a value has no signal that it could return to the inbox.
         if "output" not in fields:
             step["can_withdraw"] = False
             self.round.unreceived.discard(name)
@@ -310,6 +343,7 @@ class EagerStore:
         self._inbox = Inbox()
         self._run_child = run_child
         self._effects = effects
+        #: The names of the waits of the current call.
         self._waits: set[str] = set()
         #: The time in seconds that each sleep would take. Children take none.
         self._durations: dict[str, float] = {}
@@ -332,7 +366,7 @@ class EagerStore:
         return _record(name, "run", "pending", tries=tries, last_error=error)
 
     def blame(self, name: str) -> None:
-        """Do nothing, because these steps have no replay."""
+        """Do nothing. A cluster notes the step that a replay must run again, but this task is never replayed."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         if name in self._waits:  # A repeated name shows that another call has begun.
@@ -340,6 +374,9 @@ class EagerStore:
             self._inbox.restart()
         self._waits.add(name)
         seconds, sources = _seconds_until(end, time.time()), end.get("of", ())
+
+        # A sleep elapses immediately. A wait for signals takes a signal if there is one. Otherwise the shortest of its
+        # source steps wins, provided that it would have ended within the timeout.
         if kind == "sleep":
             self._durations[name] = seconds
         elif signal := self._inbox.take(name, sources):
@@ -384,6 +421,7 @@ class EagerStore:
 
 
 def check_limit(count: float, most: float, things: str, *, are_steps: bool = False) -> None:
+    """Raise a ``Mistake`` if a cluster would refuse this many ``things``. ``are_steps`` marks the limit on steps."""
     if count > most:
         mistake = Mistake(f"a cluster allows at most {most:.0f} {things}, not {count:.0f}")
         mistake.is_out_of_steps = are_steps
@@ -410,6 +448,7 @@ def _date(ago_ms: int = 0) -> str:
 
 
 def _seconds_until(end: Mapping[str, Any], now: float) -> float:
+    """Return the length of a wait that ends at ``until`` or after ``timeout_ms``, by default the longest allowed."""
     until = date_of(end.get("until"))
     return until.timestamp() - now if until else float(end.get("timeout_ms", WAIT_MAX * 1000)) / 1000
 
