@@ -48,6 +48,7 @@ impl Judge<'_> {
             Operation::Step { task, action, .. } => {
                 self.task(Submitter, *task)?;
                 action.tasks().into_iter().try_for_each(|task| self.stored_task(task))?;
+                // The client must also be allowed to write the keys and counters that the step changes.
                 judge_effects(self.access, action.effects())
             }
             // The state sends the signal only to a task of this kind.
@@ -56,6 +57,7 @@ impl Judge<'_> {
             Operation::Delete(delete) => self.need(Submitter, AccessScope::Key(&delete.key)),
             Operation::Transact(transaction) => self.transaction(transaction),
             Operation::Tree(operation) => self.tree(operation),
+            // `Close` ends only the session of the request itself.
             Operation::Close => self.need(Submitter, AccessScope::Common),
             Operation::OpenSession(opening) => self.need(Submitter, AccessScope::Name(&opening.about.label)),
             Operation::EndSession { session, cause: ClientEnd::Closed | ClientEnd::Killed } => self.session(*session),
@@ -75,6 +77,7 @@ impl Judge<'_> {
                 // The other operations need a claim that the session has already.
                 if let RightOperation::Claim(claim) = operation { self.session(claim.session) } else { Ok(()) }
             }
+            // `Withdraw` ends a claim that has not been granted.
             Operation::Withdraw { right, .. } => self.need(Submitter, AccessScope::Name(&right.name)),
             Operation::Idempotent(request) => {
                 // Idempotency keys are stored in scopes, and all scopes get equal shares of memory. So a team may use
@@ -112,6 +115,7 @@ impl Judge<'_> {
             Operation::Pause(
                 PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
             ) => self.need(Operator, AccessScope::Name(kind)),
+            // This decides about tasks that wait for an operator after a restore or a recovery.
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
             Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
@@ -201,6 +205,7 @@ impl Judge<'_> {
 
     /// Checks the kind and the idempotency key of a new task.
     fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
+        // `EXEC` is the task type of shell commands. `has_command` records that the request contains one.
         self.has_command |= task.kind == EXEC;
         let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
         self.need(role, AccessScope::Name(&task.kind))?;
@@ -250,13 +255,14 @@ impl Judge<'_> {
             self.need(ClientRole::Submitter, AccessScope::Name(name))?;
         }
         if let Some(mut hook) = options.on_failure.as_ref().and_then(PackedHook::unpack) {
-            // The state refuses a hook that has a hook itself.
+            // The state refuses a hook that has a hook itself, so that one needs no check, and the recursion ends here.
             hook.task.options.on_failure = None;
             self.stored_task(&hook.task)?;
         }
         options.attached_to.map_or(Ok(()), |session| self.session(session))
     }
 
+    /// Checks the names of the limits that a task would count against, which it shares with other tasks.
     fn task_limits(&self, TaskLimits { names, one_per }: &TaskLimits) -> Result<(), Forbidden> {
         names.iter().chain(one_per).try_for_each(|name| self.need(ClientRole::Submitter, AccessScope::Name(name)))
     }
@@ -287,6 +293,7 @@ impl Judge<'_> {
         Ok(())
     }
 
+    /// Checks a write to the tree, which is the view of the keys that ZooKeeper clients use.
     fn tree(&mut self, operation: &TreeOperation) -> Result<(), Forbidden> {
         let batch = match operation {
             TreeOperation::Change(batch) => batch,
@@ -294,6 +301,7 @@ impl Judge<'_> {
                 return self.need(ClientRole::Admin, AccessScope::Everything);
             }
         };
+        // Only an admin may act under a ZooKeeper identity.
         self.caller(&batch.caller)?;
         self.need(ClientRole::Submitter, AccessScope::Common)?;
         for step in batch.transactions.iter().flatten() {

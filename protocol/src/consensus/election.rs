@@ -51,6 +51,7 @@ impl Consensus {
     pub(super) fn on_tick(&mut self, effects: &mut Vec<Effect>) {
         match self.role {
             Role::Leader if self.now >= self.heartbeat_due => self.on_heartbeat_due(effects),
+            // Some followers may not have received the commit index with an append, so it is sent separately.
             Role::Leader if self.now >= self.tell_at => self.tell_commit(effects),
             Role::Leader | Role::Halted => {}
             _ if self.now < self.deadline || !self.may_campaign() => {}
@@ -77,8 +78,8 @@ impl Consensus {
             return;
         }
         // The election has timed out without any rejection. The voters' disks may be slow, so the next one gets longer.
-        let is_unanswered = self.role == Role::Candidate && self.votes.iter().all(|(_, granted)| *granted);
-        if is_unanswered {
+        let has_no_rejection = self.role == Role::Candidate && self.votes.iter().all(|(_, granted)| *granted);
+        if has_no_rejection {
             self.extend_elections((self.election_grace * 2).max(self.profile.election_timeout));
         }
         let is_fit_to_lead = self.now < self.stalls_at() && !self.is_leaving;
@@ -325,6 +326,7 @@ impl Consensus {
     /// the incarnation is not checked.
     pub(super) fn on_evidence(&mut self, node: NodeId) {
         if self.role == Role::Leader {
+            // For a leader, the evidence only means that its messages to that follower are lost.
             return self.on_unreachable(node);
         }
         if self.contact.is_some_and(|(_, leader)| leader == node) && !self.waived {
@@ -348,10 +350,14 @@ impl Consensus {
         if !suspects_leader || self.role != Role::Follower || !self.may_campaign() || self.now >= self.stalls_at() {
             return;
         }
+
+        // Move the next pre-vote forward, to a random time within E/2 after this node stops being sticky.
         let timeout = self.profile.election_timeout;
         let sticky_until = self.contact.map_or(self.now, |(at, _)| self.now.max(at + timeout));
         let wait = self.draw(nanos(timeout) / 2);
         self.deadline = self.deadline.min(Nanos(sticky_until.0.saturating_add(wait)));
+
+        // A sticky node that misses the heartbeats asks immediately, to learn of a newer leader.
         let hears_leader = self.contact.is_some_and(|(at, _)| self.now < at + self.profile.heartbeat * 2);
         if self.is_sticky() && (!hears_leader || is_on(Bug::BreaksOwnPromise)) {
             self.pre_campaign(effects);
@@ -390,7 +396,10 @@ impl Consensus {
     /// not about to replace its log.
     pub(super) fn may_campaign(&self) -> bool {
         let votes = |conf: &ConfState| quorum::votes(conf, self.node);
+        // `confs` has the configurations in the log, oldest first, each with the index at which it begins.
         let committed = || self.confs.iter().rev().find(|(index, _)| *index <= self.commit.index);
+        // A node is dismissed if a leader has told it that it was removed. `installing` is a received snapshot that is
+        // not durable yet.
         let is_available = !self.is_dismissed() && self.installing.is_none();
         is_available && (self.conf().is_some_and(votes) || committed().is_some_and(|(_, conf)| votes(conf)))
     }
@@ -427,9 +436,11 @@ impl Consensus {
             // `quorum_contact` is the last time at which this leader is known to have reached a quorum.
             return self.now < self.lease_end() || self.now < self.quorum_contact() + timeout;
         }
+        // During the first part, up to P, the promise holds whatever happens.
         if self.now < self.promise_end() && !(self.waived && is_on(Bug::EvidenceWaivesPromise)) {
             return true;
         }
+        // The second part, up to E, ends early on evidence of the leader's death.
         let is_recent = |since: Option<Nanos>| since.is_some_and(|since| self.now < since + timeout);
         !self.waived && (is_recent(self.contact.map(|(at, _)| at)) || is_recent(self.boot))
     }
@@ -462,6 +473,7 @@ impl Consensus {
             self.votes.iter().find(|(node, _)| *node == voter).map(|(_, granted)| *granted)
         };
         let Some(conf) = self.conf() else { return VoteTally::Lost };
+        // An injected bug may distort the configuration.
         #[cfg(feature = "mutants")]
         let conf = &self.bent(conf);
         quorum::tally(conf, vote)

@@ -9,9 +9,13 @@
 //! * A time limit starts when the program has fetched the attempt, so only the worker's node can tell when it has
 //!   passed.
 //!
-//! An external worker counts its *moves* from one node to another. That number takes the place of a node's incarnation,
-//! and has its type. The worker's *route* is its present node with that number. A *welcome* is the master's
-//! confirmation of a session.
+//! If node 2 fails, the worker may continue at node 3, while messages from node 2 are still in flight. To tell which
+//! node is the current one, the worker counts its *moves* from one node to another. Its *route* is its present node
+//! together with that number.
+//!
+//! External workers share the master's tables with the workers of nodes. So the id of an external worker is a `NodeId`,
+//! and its number of moves is an `Incarnation`. As for a node, the master answers a worker's *hello* with a *welcome*,
+//! which confirms its session.
 //!
 //! # Invariants
 //!
@@ -51,6 +55,8 @@ impl Master {
                 return;
             }
         }
+
+        // The message has come by the worker's current route, so it is handled like a message from a node's worker.
         let worker = self.workers.entry(id).or_default();
         worker.is_linked = true;
         if let Some(program) = program {
@@ -79,7 +85,7 @@ impl Master {
     }
 
     /// Puts the id of the worker into the grant of a task. For an external worker, the replicated state names only its
-    /// node.
+    /// node and its session. So the worker is looked up in `sessions`, which has the owner of each session.
     pub(super) fn with_worker(&self, mut task: LiveTask) -> LiveTask {
         if let Some(grant) = &mut task.assigned {
             grant.node = self.sessions.get(&grant.session).copied().unwrap_or(grant.node);
@@ -114,6 +120,7 @@ impl Master {
             self.send_if_linked(id, ToWorker::Unknown { epoch: self.epoch }, effects);
         }
         self.workers.entry(id).or_default().route = Some(route);
-        self.relink(id, true);
+        // Treat the route as a new link, because dispatches through the former node may have been lost.
+        self.relink(id, /* is_linked */ true);
     }
 }

@@ -4,17 +4,24 @@
 //! sessions in `deadlines`. The table notes each worker that is borrowed mutably, and indexes it again at the next
 //! `refresh`. So the code that changes a worker need not know which fields the indexes depend on.
 //!
-//! An *earmark* is a reservation of a worker's resources for a waiting task. It *collects* them as they become free.
-//! *Spare* resources are the free resources that other tasks may use.
+//! A task that needs eight GPUs would never start if smaller tasks took each GPU as soon as it became free. So the
+//! master gives it an *earmark*, a reservation at one worker. The earmark *collects* the GPUs as attempts release them,
+//! until it has all eight. A worker's *spare* resources are the free ones that the earmarks leave to other tasks. The
+//! table holds the earmarks, because the index of offers must show only the spare resources.
 //!
-//! Some indexes are built only when the first task needs them.
+//! Many clusters use no resources, hooks or tenants. So the indexes for these are built only when the first task needs
+//! them, by `index_resources`, `index_extra_slots` and `index_tenants`.
+//!
+//! The methods that change workers, pauses or earmarks come first. They add the affected workers to `changed`. Then
+//! come `refresh` and the methods that read the indexes, and last the indexing itself.
 //!
 //! `index_changed` does the indexing. For each changed worker, `index_keys` updates the deadlines, routes and renewals,
 //! `index_offer` updates `offers`, and `index_extra_slot` updates `extra_slots`.
 //!
 //! # Invariants
 //!
-//! * The indexes are determined by the workers that are not in `changed`, the time, the pauses and the earmarks.
+//! * A worker's entries in the indexes depend only on its state, the time, the pauses and the earmarks. They are up to
+//!   date unless the worker is in `changed`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +42,7 @@ use crate::version::Version;
 pub(super) struct WorkerTable {
     /// The master's node.
     own: NodeId,
+    /// The time of the last refresh.
     now: ClusterTime,
     pauses: Pauses,
     /// The version of the cluster, which decides which external workers the drain of a node affects. `None` until the
@@ -45,6 +53,7 @@ pub(super) struct WorkerTable {
     changed: BTreeSet<NodeId>,
     /// The values under which each worker is in the indexes, so that its old entries can be removed.
     indexed: BTreeMap<NodeId, IndexKeys>,
+    /// The workers that may get tasks, with their load and their spare resources.
     offers: OfferIndex,
     /// The workers by the deadlines of their sessions.
     deadlines: BTreeSet<(ClusterTime, NodeId)>,
@@ -60,7 +69,7 @@ pub(super) struct WorkerTable {
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
     earmarks: Earmarks,
-    /// `None` until a task has a tenant.
+    /// The slots and resources that each tenant uses, over all workers. `None` until a task has a tenant.
     tenant_sums: Option<TenantSums>,
     /// The workers that have a free slot, and at which an earmark has collected all its resources.
     collected: BTreeSet<NodeId>,
@@ -72,6 +81,7 @@ pub(super) struct WorkerTable {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct IndexKeys {
     deadline: Option<ClusterTime>,
+    /// The node that represents it, if it is an external worker.
     via: Option<NodeId>,
     renewal: Option<Renewal>,
     grants_in_flight: usize,
@@ -104,6 +114,7 @@ impl WorkerTable {
     pub(super) fn remove(&mut self, node: &NodeId) {
         self.changed.insert(*node);
         if let (Some(worker), Some(sums)) = (self.workers.remove(node), &mut self.tenant_sums) {
+            // The `ledger` lists the worker's attempts, which must not count for their tenants any more.
             sums.forget(worker.ledger);
         }
     }
@@ -118,6 +129,8 @@ impl WorkerTable {
     /// Records the operators' pauses and drains. It visits all workers.
     pub(super) fn set_pauses(&mut self, pauses: &Pauses, version: Version) {
         let has_version_changed = self.version.replace(version) != Some(version);
+        // The version decides whether a node's drain also applies to its external workers. So a new version affects the
+        // workers at all drained nodes.
         let differs = |node: NodeId| {
             self.pauses.is_drained(node) != pauses.is_drained(node) || (has_version_changed && pauses.is_drained(node))
         };
@@ -240,7 +253,8 @@ impl WorkerTable {
         self.grants_in_flight
     }
 
-    /// Returns the number of nodes that had a link or a session at the last refresh.
+    /// Returns the number of nodes that had a link or a session at the last refresh. These are all workers in the table
+    /// except the external ones, each of which has an entry in `routes`.
     pub(super) fn nodes(&self) -> usize {
         self.indexed.len() - self.routes.len()
     }
@@ -272,6 +286,7 @@ impl WorkerTable {
             if let Some(sums) = &mut self.tenant_sums
                 && let Some(worker) = self.workers.get_mut(&node)
             {
+                // Bring the tenants' sums up to date with the worker's attempts.
                 sums.follow(&mut worker.ledger);
             }
         }
@@ -304,18 +319,22 @@ impl WorkerTable {
                 &ResourceHolders::new(&session.offer, ledger),
             );
         }
+
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
             if offer.capacity() == 0 || self.is_drained(node, worker) {
                 return None;
             }
-            // `closed` has the nesting depths of which the worker accepts no further task. The *load rank* orders the
-            // workers in the index, and a worker that is full has none.
+            // A worker limits its attempts at each nesting depth of child tasks. `closed` has the depths that are full.
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
+            // The *load rank* orders the workers that can take a task. A full worker is listed without one.
             let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
             let mut listing = OfferEntry { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
+
+            // Spare and collected resources matter only at a worker that can take a task.
             if self.indexes_resources && listing.load_rank.is_some() {
-                let spare = self.earmarks.spare_resources(node, offer.free_beside(worker.ledger.resources()));
+                let free = offer.free_beside(worker.ledger.resources());
+                let spare = self.earmarks.spare_resources(node, free);
                 listing.spare = Some(spare).filter(|spare| !spare.is_empty());
                 has_collected = self.earmarks.complete(node).is_some();
             }
@@ -325,6 +344,7 @@ impl WorkerTable {
         set_member(&mut self.collected, node, has_collected);
     }
 
+    /// Updates a worker's entry in `extra_slots`. Only a worker that is listed in `offers` can have one.
     fn index_extra_slot(&mut self, node: NodeId) {
         let Some(index) = &mut self.extra_slots else { return };
         let listed = self.workers.get(&node).filter(|worker| worker.has_extra_slot()).and_then(|worker| {
@@ -354,6 +374,7 @@ impl IndexKeys {
             deadline,
             via: worker.route.map(|route| route.via),
             renewal,
+            // A slot is in the stage `Reserved` while its grant is proposed and not applied yet.
             grants_in_flight: worker.ledger.count(LedgerStage::Reserved),
         }
     }

@@ -16,7 +16,8 @@
 //!
 //! The comment is the summary in the OpenAPI description, `group` is its tag there, and `setLimit` is the id of the
 //! operation. The flags that may follow are methods of [`Endpoint`]. A block after them adds to the description, with
-//! the methods of `OpenApiOperation` in `openapi/operation.rs`.
+//! the methods of `OpenApiOperation` in `openapi/operation.rs`. Only a test generates `openapi.json`, so the
+//! descriptions are compiled only under `cfg(test)`.
 
 mod input;
 mod path;
@@ -152,6 +153,8 @@ impl<P, I, A> Endpoint<P, I, A> {
     where
         I: Input,
     {
+        // `write` works on a request with the default response type. `answering` changes only that type, first to the
+        // default and then back to `A`.
         I::write(input, self.at(parameters).answering()).answering()
     }
 }

@@ -199,12 +199,13 @@ async fn play(
     // `https` returns the HTTP addresses of all nodes. A `patient` client keeps trying while they refuse.
     let cluster = Cluster::new(processes.https()).timeout(job::TIMEOUT).patient();
     // The poller records which nodes report that they lead, for each epoch.
-    let watch = NodePoller::new((0..processes.len()).map(|index| processes.http(index)).collect());
+    let poller = NodePoller::new((0..processes.len()).map(|index| processes.http(index)).collect());
+
     // Three futures run concurrently. `inject` submits the tasks and causes the faults, `collect` waits for the results
     // and publishes the progress, and `show` draws that progress.
     let (progress_sender, progress_receiver) = tokio_watch::channel(JobProgress::default());
     // This channel carries the frame number and the task id of each submitted task to `collect`.
-    let (tasks, recorded) = mpsc::channel(FRAMES as usize);
+    let (task_sender, task_receiver) = mpsc::channel(FRAMES as usize);
     let mut progress = progress_receiver.clone();
     let show = async {
         while progress.changed().await.is_ok() {
@@ -213,17 +214,19 @@ async fn play(
         }
         Ok(())
     };
-    let injector = FaultInjector { processes: &mut *processes, watch: &watch, open: progress_receiver };
-    let inject = submit_and_inject(injector, &faults, RenderJob::new(cluster.clone()), tasks, &screen);
-    let collect = job::collect(cluster.clone(), recorded, progress_sender);
+    // The injector finds the master through `watch`, and follows the progress through `open` to time its faults.
+    let injector = FaultInjector { processes: &mut *processes, watch: &poller, open: progress_receiver };
+    let inject = submit_and_inject(injector, &faults, RenderJob::new(cluster.clone()), task_sender, &screen);
+    let collect = job::collect(cluster.clone(), task_receiver, progress_sender);
     let (results, (failovers, late), ()) = tokio::try_join!(collect, inject, show)?;
     screen.finish(u32::try_from(results.values().filter(|result| result.drawn.is_ok()).count()).unwrap_or(0));
     let elapsed = screen.elapsed();
 
+    // Check the outcome, and save the frames as one picture.
     let mut checks = vec![checks::frames(&results), checks::results(&cluster, &results).await?];
     checks.extend(checks::late(&faults, late.as_ref()));
     checks.push(checks::states(processes).await);
-    checks.push(checks::masters(&watch.leaders()));
+    checks.push(checks::masters(&poller.leaders()));
     let frames: Vec<_> =
         (0..FRAMES).map(|number| results.get(&number).and_then(|result| result.drawn.clone().ok())).collect();
     let picture = save_picture(&args.out, &frames)?;
@@ -248,6 +251,7 @@ async fn submit_and_inject(
         injector.until(FRAMES * 2 / 5).await?;
         failovers.push(injector.kill(screen).await?);
     }
+    // `submit` takes at most this many further frames, so this submits the rest.
     send_all(job.submit(FRAMES).await?, &tasks).await;
     drop(tasks);
     if faults.contains(&DemoFault::Pause) {
@@ -259,8 +263,8 @@ async fn submit_and_inject(
     Ok((failovers, late))
 }
 
-async fn send_all(recorded: Vec<(u32, String)>, tasks: &mpsc::Sender<(u32, String)>) {
-    for task in recorded {
+async fn send_all(submitted: Vec<(u32, String)>, tasks: &mpsc::Sender<(u32, String)>) {
+    for task in submitted {
         // The receiver is closed only if the wait for results has failed, which is reported there.
         let _ = tasks.send(task).await;
     }

@@ -1,4 +1,7 @@
 //! Sleeps and signals: the steps that wait for a time or for a client.
+//!
+//! Most of this file is the public interface. Sleeps and timers are carried out by the two functions at the end. A wait
+//! for a signal is carried out by `First`, the race for the first of several signals, with only one competitor.
 
 use std::future::IntoFuture;
 use std::marker::PhantomData;
@@ -32,6 +35,7 @@ use crate::tasks::schedules::unix_time;
 #[must_use = "the wait begins when this is awaited"]
 pub struct Signal<'a, T> {
     cx: &'a TaskCx,
+    /// The name of the step that waits.
     name: String,
     /// The name of the signal.
     source: String,
@@ -148,6 +152,7 @@ impl<'a, T: DeserializeOwned + Send + 'a> Signal<'a, T> {
         self.into_first().until(date)
     }
 
+    /// Returns a race that waits for only this signal, and returns its value unchanged.
     fn into_first(self) -> First<'a, T> {
         self.cx.first(self.name).signal(self.source, std::convert::identity::<T>)
     }
@@ -162,13 +167,17 @@ impl<'a, T: DeserializeOwned + Send + 'a> IntoFuture for Signal<'a, T> {
     }
 }
 
+/// Begins a sleep, unless an earlier attempt has begun it, and waits until it has ended.
 async fn sleep(cx: &TaskCx, name: String, until: When) -> Result<(), TaskError> {
     let active = ActiveStep::open(cx, name, StepKind::Sleep)?;
     let action = StepAction::Sleep { fence: cx.fence(), until };
+    // `begin_wait` returns the step's stored record, or else creates it with `action`. `run` holds the result back
+    // until it is this step's turn, so that concurrent steps return in the same order in every attempt.
     active.run(async { active.wait_for_outcome(active.begin_wait(action).await).await }.boxed()).await;
     Ok(())
 }
 
+/// Begins a sleep in the same way, but returns a handle for it without waiting for its end.
 async fn timer(cx: &TaskCx, name: String, until: When) -> Result<Started<'_, ()>, TaskError> {
     let active = ActiveStep::open_start(cx, name, StepKind::Sleep)?;
     let record = active.run(active.begin_wait(StepAction::Sleep { fence: cx.fence(), until }).boxed()).await;

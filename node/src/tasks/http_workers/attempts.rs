@@ -9,10 +9,13 @@ use protocol::worker::Address;
 
 use super::Relayed;
 
-/// The attempts. The owner is the worker to which an attempt is granted. Workers without a session of their own (the
-/// *shares* of the parent module) together count as one owner, `None`.
+/// The attempts, each identified by the fencing token of its grant.
+///
+/// An attempt's *owner* is the external worker to which it is granted, identified by its `Address`. In cluster version
+/// 3, external workers have no sessions, so their attempts are granted to the node. All of these have the owner `None`.
 #[derive(Default)]
 pub(super) struct RelayedAttempts {
+    /// The owner of each attempt, which completes its key in `by_owner`.
     owners: BTreeMap<Fence, Option<Address>>,
     by_owner: BTreeMap<(Option<Address>, Fence), Relayed>,
 }

@@ -1,18 +1,27 @@
-"""Decodes the JSON forms that :mod:`.values` writes.
+"""Turns JSON back into the Python values that :mod:`.values` has encoded.
+
+JSON has no tuples, enums or dataclasses, so such a value travels as a *form*: an object with the two keys ``TAG``,
+which names the type, and ``value``. For example, an ``Order(id=7)`` from the module ``shop`` arrives as::
+
+    {"$tenure": "dataclass", "value": ["shop:Order", {"id": 7}]}
+
+``from_json`` is the entry point. ``_Decoder.value`` walks through the JSON, and passes each form that names a class to
+its method in ``_OF_CLASSES``. That method looks up the class (``_class``), decodes the attributes (``_fields``), and
+builds the instance. The constructor of a dataclass does not run again. A *model* is a class of pydantic.
+
+A task may wait during a deployment, so this process may have another version of ``Order`` than the sender. The class
+may have moved, or its fields may differ. Fields that the sender lacks get their defaults. For the other differences,
+the decoder has two sources of information:
+
+* A ``Shape`` is a parsed annotation of this process. Its classes are the candidates for a class that has moved.
+* The sender's ``Claims`` list the values that did not match its own annotations. Any other mismatch that is found here
+  proves that the code has changed, and was not merely annotated imprecisely.
+
+Differences that are tolerated are collected as warnings in ``remarks``, and logged at the end.
 
 Data from the network never causes the import of a module that it names, or a call of a function that it names. It can
 only name a registered type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already.
 An array or a table imports numpy or pandas.
-
-A class that has moved is found by :mod:`.classes`. The constructor of a dataclass does not run again, and fields that
-the sender lacks get their defaults.
-
-A *form* is an object with two keys: ``TAG``, which names the type, and ``value``. A *shape* is a parsed annotation.
-*Claims* are the sender's statements about its own annotations and classes: see :mod:`.claims`.
-
-``_Decoder.value`` walks through the JSON, and passes each form that names a class to the method in ``_OF_CLASSES``. The
-sender and this process may have different versions of such a class. ``_fields`` reconciles them, and collects *remarks*
-about the differences, which are logged at the end.
 """
 
 from __future__ import annotations
@@ -97,10 +106,13 @@ class _Decoder:
         for attribute in sent:
             if attribute.startswith("__"):
                 raise ValueError(f"`{attribute}` is not a field of `{name}`")
+        # In a dataclass of pydantic, a renamed field may have its old name as an alias.
         if hasattr(cls, "__pydantic_fields__"):
             own = models.field_names(cls, [*sent])
             sent = {own[attribute]: item for attribute, item in sent.items()}
         attributes = self._fields(cls, sent, given=sent, parsed={})
+
+        # Fill in the fields that the sender lacks. If pydantic declares a field, it also supplies the default.
         for field in dataclasses.fields(cls):
             if field.name in attributes:
                 continue
@@ -112,6 +124,8 @@ class _Decoder:
                 attributes[field.name] = field.default_factory()
             else:
                 raise ValueError(f"the field `{field.name}` of `{name}` is missing")
+
+        # Build the instance without its constructor. This works for frozen classes, too.
         value = object.__new__(cls)
         for attribute, item in attributes.items():
             object.__setattr__(value, attribute, item)
@@ -127,6 +141,7 @@ class _Decoder:
         return cls(*self.value(items, shape))
 
     def model(self, parts: Any, shape: Shape) -> Any:
+        """Decode a model. Its ``state`` is either a string with pydantic's own JSON, or a dictionary of its parts."""
         name, state, set_fields = model_parts(parts)
         try:
             cls = self._class(name, shape, models.is_model)
@@ -147,11 +162,18 @@ class _Decoder:
         return self._model(self._class(name, shape, models.is_model), state, texts)
 
     def _model(self, cls: Any, state: dict[str, Any], texts: dict[str, str]) -> Any:
+        """Build a model from its parts.
+
+        ``state`` has the encoded fields, the names of the fields that were set explicitly, and the private attributes.
+        ``texts`` has further fields, each as a string with pydantic's own JSON.
+        """
         data = entries_of(state["fields"])
-        # `own` maps each sent name to this class's name for the field. `given` has the fields that were set explicitly.
+        # Translate each sent name into this class's name for the field, which may have been renamed.
         own = models.field_names(cls, [*data, *texts])
-        texts, given = {own[name]: it for name, it in texts.items()}, {own.get(name, name) for name in state["set"]}
-        sent = {**{own[name]: it for name, it in data.items()}, **dict.fromkeys(texts)}
+        texts = {own[name]: text for name, text in texts.items()}
+        given = {own.get(name, name) for name in state["set"]}
+        # The fields in `texts` need only their names in `sent`, because pydantic decodes their values.
+        sent = {**{own[name]: item for name, item in data.items()}, **dict.fromkeys(texts)}
         fields = self._fields(cls, sent, given, models.parsed_fields(cls, texts))
         dropped = sent.keys() - fields
         return models.restored(cls, fields, given - dropped, self.value(state["private"], ANY))
@@ -163,20 +185,25 @@ class _Decoder:
         has the values that pydantic has decoded already.
         """
         layout, fields, claims = layout_of(cls), {}, self._claims
+        # `shapes` has the parsed annotation of each field that the class has in this process.
         shapes = layout.shapes
         for name, data in sent.items():
             # An unknown field is an error only in the input of a task, and only if the sender has set it explicitly.
             may_refuse = self._is_input and name in given
+            # For an attribute that is not a field here, `keeps` decides whether to keep, drop or refuse it.
             if name in shapes or layout.keeps(name, claims, self.remarks, may_refuse=may_refuse):
                 fields[name] = parsed[name] if name in parsed else self.value(data, shapes.get(name, ANY))
-        # Compare each field with its annotation in this process, which may differ from the sender's.
+
+        # Compare each field with its annotation in this process, which may differ from the sender's. First, plain
+        # dictionaries get their annotated classes back, such as `Counter`. The types in `unchanged` need no check. Any
+        # other value goes to `revised`, which converts or refuses it only if the claims prove a change of the code.
         for name, value in with_mapping_classes(cls, fields).items():
             if name in shapes and type(value) not in shapes[name].unchanged:
                 fields[name] = layout.revised(name, value, claims, self.remarks)
         return fields
 
     def _class(self, name: str, shape: Shape, is_wanted: Callable[[type], bool]) -> Any:
-        """Return the class with this name."""
+        """Return the class with a name such as ``shop:Order``. If it has moved, look among the classes of ``shape``."""
         module, _, path = name.partition(":")
         found = exact_class(name) or find_class(name)
         if found is None and self._may_replace(name) and (found := successor(name, shape.classes)):

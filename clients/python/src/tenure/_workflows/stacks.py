@@ -7,9 +7,15 @@ In general, a branch that waits for a lock, a queue, an event or a future depend
 lock, or has the object *at hand*, which means within a few references of its variables. Any other such wait counts as
 work outside of steps: for example, a wait for a semaphore that only other attempts hold.
 
-``event_loop.py`` calls :func:`without_queued` to find the busy branches. Here, a *task* or *branch* is an asyncio task
-of the function. A *resting* task is in an operation such as a step or a wait, and a *joining* task only awaits other
-tasks, as ``gather`` does.
+Here, a *task* or *branch* is an asyncio task of the workflow's function. ``event_loop.py`` sorts the branches into
+three groups, and passes them to :func:`without_queued`:
+
+* A *resting* branch is in an operation such as a step or a wait, like the first branch above.
+* A *joining* branch only awaits other branches, as ``gather`` does.
+* A *waiting* branch awaits anything else, like the second branch above. It is busy unless it queues behind a sibling.
+
+asyncio does not record who holds a lock, or who will set an event. So the other functions infer this from the frames of
+the coroutines, and from the references that the garbage collector knows.
 """
 
 from __future__ import annotations
@@ -28,17 +34,19 @@ def without_queued(
 
     A task that is ``joining`` others usually has all shared objects at hand, so only its locks count.
     """
-    # For each waiting task: whether it wants a lock, and the objects that it awaits. `held` and `at_hand` identify
-    # objects by their `id`, and grow as more tasks turn out to be unable to continue.
+    # For each task that still counts as busy: whether it wants a lock, and the objects that it awaits.
     needs = {task: _awaited_objects(task) for task in waiting}
+    # The locks that blocked tasks hold, and the objects that they have at hand, by `id`. Both grow in the loop.
     held = {id(lock) for task in joining for lock in _locks_of(task)}
     at_hand: dict[int, object] = {}
     # Start from the resting tasks. Each iteration finds the tasks that queue behind the ones that were found last.
     blocked = [*resting]
     while blocked and needs:
         held.update(id(lock) for task in blocked for lock in _locks_of(task))
+        # The search for nearby objects is needed only if some task awaits something other than a lock.
         if not all(wants_lock for wants_lock, _ in needs.values()):
             _collect_nearby((it for task in blocked for it in _variables_of(task)), at_hand)
+        # A task that wants a lock is blocked only by the lock's holder, and not by a task that merely refers to it.
         blocked = [
             task
             for task, (wants_lock, objects) in needs.items()
@@ -66,6 +74,7 @@ def callbacks_of(future: object) -> Any:
 def _awaited_objects(task: asyncio.Task[Any]) -> tuple[bool, list[object]]:
     """Return a pair: true if a task is entering the ``async with`` of a lock, and the objects for which it waits."""
     frames = [frame for _, frame in calls_of(task) if _module_of(frame) in ("asyncio.locks", "asyncio.queues")]
+    # `_fut_waiter` is the future that the task awaits. The `self` of each frame is a lock, an event or a queue.
     objects = [getattr(task, "_fut_waiter", None), *(frame.f_locals.get("self") for frame in frames)]
     return any(frame.f_code.co_name == "__aenter__" for frame in frames), [it for it in objects if it is not None]
 
@@ -75,6 +84,7 @@ def _locks_of(task: asyncio.Task[Any]) -> Iterator[object]:
     for coroutine, frame in calls_of(task):
         if _module_of(frame).startswith("asyncio."):
             continue
+        # The referents include the interpreter's value stack, which `f_locals` does not show.
         values = gc.get_referents(coroutine, frame)
         for value, following in zip(values, [*values[1:], None]):
             # From Python 3.14 on, the method and its owner are two entries.

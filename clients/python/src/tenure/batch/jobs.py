@@ -4,11 +4,14 @@ The first ``add`` of a handle creates or resumes the job (``_open``), and every 
 (``_upload``). The job is *open*, and accepts tasks, until it is closed or stops early. Requests carry the
 job's id as soon as it is known, so that a handle never acts on a later job with the same name.
 
-``_end`` and ``_results`` are generators of the type ``Steps``, which is unrelated to the steps of workflows. They yield
-their values, and a placeholder while they are still polling. ``ready`` filters the placeholders out.
+``wait`` and ``results`` poll the cluster in the generators ``_end`` and ``_results``. Between two requests, these yield
+a placeholder instead of a value, and ``ready`` filters the placeholders out. Their type ``Steps`` is unrelated to the
+steps of workflows.
 
-The caller may itself be a task. A ``Wait`` then lends its slot to other tasks, and ``wait.name`` tells the cluster
-which task it is waiting for. ``soon`` keeps the first poll short, so that this task is known early.
+The code that waits for a job may itself run in a task, and could then occupy the very slot that the job needs. So it
+waits inside a ``Wait``, which lends the slot to other tasks. ``wait.name`` tells the cluster which task of the job is
+awaited, so that the cluster can detect a deadlock. That task is known only from a response, so in this case
+(``wait.is_reported``) the option ``soon`` makes the first poll return quickly.
 """
 
 from __future__ import annotations
@@ -110,7 +113,8 @@ class Job:
         signature, closes = uploads.signature_of(task_options), options.get("close", False)
         calls = map(self._note_function, uploads.calls_of(kind, inputs))
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, task_options) for call in calls)
-        if "on_failure" in settings["set"]:  # It replaces the hook of the decorator.
+        # The hook of the job replaces a hook from the decorator of a task's function.
+        if "on_failure" in settings["set"]:
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
         with self._adding:
             opened = None
@@ -208,7 +212,7 @@ class Job:
     def tasks(self, *, failed: bool = False) -> Iterator[JobTask]:
         """Yield all tasks in order, or with ``failed=True`` only the failed and lost tasks. Does not wait for them."""
         first = 1
-        while first:
+        while first:  # The last page has no `next`.
             page = self._http.send("GET", self._page_url(first, brief=True, failed=failed)).json()
             self._note_status(page["job"])
             yield from (record(JobTask, view, state=state_of(view)) for view in page["tasks"])
@@ -230,9 +234,10 @@ class Job:
         """
         body: dict[str, Any] = {"lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
         body |= changed_fields(changes, resources)
+        # A large job is retried in several requests. Each response says after which task the next one continues.
         retried, after = 0, 0
         while True:
-            # A second request would also run the tasks that have failed since the first, so this is not repeated.
+            # The request is not repeated after an error, because it would also rerun tasks that have failed meanwhile.
             response = self._http.send("POST", f"{self._path}/retry", {**body, "id": self._id, "after": after}).json()
             self._note_status(response["job"])
             retried, after = retried + int(response["retried"]), response.get("next", 0)
@@ -299,10 +304,10 @@ class Job:
             wait.name(_awaited_task(job))
             return bool(job["has_ended"])
 
-        end = end_of(timeout)
+        deadline = end_of(timeout)
         self._prepare_wait()
         status = self._note_status(
-            (yield from poll(self._http, self._job_url(), has_ended, end, soon=wait.is_reported))
+            (yield from poll(self._http, self._job_url(), has_ended, deadline, soon=wait.is_reported))
         )
         if not status.has_ended:
             state = "paused" if status.is_paused else status.state
@@ -310,18 +315,21 @@ class Job:
         yield status
 
     def _results(self, wait: Wait, timeout: float | None, return_exceptions: bool, of: object) -> Steps[Any]:
+        """Yield the results in task order, page by page. A page has the finished tasks from the number ``first`` on."""
+
         def can_continue(page: Mapping[str, Any]) -> bool:
             wait.name("" if _has_news(page) else _awaited_task(page["job"]))
             return _has_news(page)
 
-        first, end = 1, end_of(timeout)
-        absences = Absences(end)
+        first, deadline = 1, end_of(timeout)
+        # A large result is a file on a node. `absences` tracks the waits for such nodes while they are unreachable.
+        absences = Absences(deadline)
         explicit = {} if (function := function_of(of)) is None else {function.kind: function}
         functions = ChainMap(explicit, self._functions)
         self._prepare_wait()
-        while first:
+        while first:  # The last page has no `next`.
             page = yield from poll(
-                self._http, self._page_url(first, ended=True), can_continue, end, soon=wait.is_reported
+                self._http, self._page_url(first, ended=True), can_continue, deadline, soon=wait.is_reported
             )
             if not _has_news(page):
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")

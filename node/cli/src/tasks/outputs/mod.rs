@@ -65,7 +65,8 @@ pub(crate) struct OutputFetcher {
     absent: RefCell<Absences>,
     /// The directory that receives the returned files.
     destination: Arc<Mutex<Destination>>,
-    /// The timer of the destination, from the arrival of the first returned files.
+    /// Starts the destination's postponed search for changed source files, even if no further result arrives. It is
+    /// created when the first returned files arrive.
     search_timer: OnceCell<SearchTimer>,
 }
 
@@ -100,7 +101,8 @@ impl OutputFetcher {
         }
     }
 
-    /// Prints stdout after the part that is `copied`, and then stderr.
+    /// Prints stdout after the part that is `copied`, and then stderr. Returns an error afterwards if the worker has
+    /// kept only the end of stdout.
     pub(crate) async fn print(&self, command: &CommandOutput, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
         self.print_stdout(command, copied).await?;
         self.print_stderr(command).await?;
@@ -213,13 +215,15 @@ impl OutputFetcher {
             if piece.is_empty() {
                 return Ok(false);
             }
-            // `read` covers this run's stream from its beginning. Only the bytes beyond `copied` are passed on.
+            // `read` covers this run's stream from its beginning. Only the bytes beyond `copied` are passed on. When
+            // `read` catches up with `copied`, `add_beyond` compares their hashes, and returns `None` if they differ.
             let new_bytes = read.add_beyond(copied, &piece).ok_or_else(differs)?;
             sink(new_bytes).map_err(OutputError::Other)?;
             if read.bytes > copied.bytes {
                 copied.clone_from(&read);
             }
         }
+        // This run's stream is shorter than the part that was already printed.
         if read.bytes < copied.bytes {
             return Err(differs());
         }
@@ -254,6 +258,7 @@ impl OutputFetcher {
         if let Some(since) = self.absent.borrow().since(&file.node) {
             return since.elapsed() < ABSENCE_MAX;
         }
+        // Nodes that the cluster does not list share one wait, so that many departed nodes do not each add a wait.
         let listed = cluster.fetch(MEMBERS.at(())).await;
         let is_not_a_member = listed.is_ok_and(|listed| listed.members.iter().all(|member| member.node != file.node));
         let now = Instant::now();
@@ -298,8 +303,9 @@ impl From<OutputError> for Diagnostic {
     }
 }
 
-/// Maximum number of returned files that a table in memory remembers, because a run may be endless. Beyond this limit,
-/// if several lines return the same name, the file that arrives last wins instead of the last line's file.
+/// Maximum number of returned files that each table in the child modules remembers, because a `tenure map` may be
+/// endless. If several input lines return a file with the same name, the last line's file normally wins. Beyond this
+/// limit, the file that arrives last wins.
 const NAMES_MAX: usize = 500_000;
 
 const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beginning";

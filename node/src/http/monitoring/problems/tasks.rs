@@ -26,6 +26,8 @@ use super::unfit::{self, WorkersByKind};
 use crate::http::monitoring::workers::CachedWorkers;
 
 /// Reports the tasks that no worker will run, and the schedules that skip their runs.
+///
+/// `master` is a client for asking the master why a task waits. It is `None` if there is no working master.
 pub(super) async fn stuck(
     client: &Client,
     master: Option<&Client>,
@@ -35,7 +37,8 @@ pub(super) async fn stuck(
     let (worker_views, pauses) = cached_workers.with_pauses(client).await?;
     let mut workers = WorkersByKind::new();
     for view in worker_views {
-        let worker = (view.node, &view.offer, pauses.workers.contains(&view.node));
+        let is_drained = pauses.workers.contains(&view.node);
+        let worker = (view.node, &view.offer, is_drained);
         view.offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(worker));
     }
     // Keep only the task types for which at least one worker can take work.
@@ -45,6 +48,8 @@ pub(super) async fn stuck(
     // Reports the demands whose task type has workers, none of which can take the tasks.
     unfit::tasks(client, master, &survey.demands, &workers, report).await?;
 
+    // Go through all task types, and report the draining ones, and those whose tasks wait because the type is paused or
+    // has no worker. The survey's demands contain only tasks that are due, which means that they could start.
     let kinds_with_due_tasks: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
     let mut page = client.kinds(None, u32::MAX).await?;
     while let Some(last) = page.last() {
@@ -143,8 +148,9 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
         return Ok(());
     }
     let filter = TaskFilter { stages: vec![TaskStage::Failed, TaskStage::Lost], ..TaskFilter::default() };
-    // A dead task *is lingering* if its retention period has ended, and its record is kept only for a replay.
-    // `retained` counts these tasks.
+    // The search goes from the newest task backwards, and `before` is its position. A task `is_lingering` if its
+    // retention period has ended, and its record is kept only for a replay. `retained` counts all such tasks to bound
+    // the search, whereas `counts.older` counts only those that appear in the list of dead tasks.
     let (mut counts, mut retained, mut before) = (DeadCounts::default(), 0, None);
     while counts.recent <= DEAD_MAX && retained < RETAINED_MAX {
         let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;
@@ -169,6 +175,7 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
 /// The numbers of the tasks in the list of dead tasks.
 #[derive(Default)]
 struct DeadCounts {
+    /// Dead tasks within their retention period.
     recent: u64,
     /// Older dead tasks, which are retained for a replay. They cause no warning, because it would stay up for days.
     older: u64,
@@ -177,6 +184,7 @@ struct DeadCounts {
 impl DeadCounts {
     fn add(&mut self, task: &TaskDetails) {
         let count = if task.definition.options.is_lingering { &mut self.older } else { &mut self.recent };
+        // The list leaves out tasks that were replayed, and the children of steps.
         *count += u64::from(dead_tasks::is_listed(task));
     }
 

@@ -1,16 +1,29 @@
 //! The record of a step, and the other stored rows of workflows.
 //!
-//! `StepRecord` serves both as the stored form of a step and as its form in responses, so some fields are filled only
-//! in responses. In `numbered!`, a line such as `13, V9 =>` gives the number of a field in the encoding, and the
-//! cluster version that has introduced it.
+//! Suppose that a handler charges a card in the step `charge`, and then waits for the signal `shipped`. The state keeps
+//! one `StepRecord` for each of the two. When a later attempt *reaches* `charge`, which means that its code asks for
+//! the step, it gets the stored outcome instead of charging again. A client can send `shipped` early, so a step can
+//! have an outcome although no attempt has reached it.
 //!
-//! A *race* is a step that waits for the first of several signals or steps, which are its *sources*. The fields
-//! `losers`, `is_open_race` and `won_after` are about another kind of race: the handler awaits several steps, as in
-//! `select!`, and drops the others when one returns. An attempt *reaches* a step when its code asks for it. A client
-//! can send a signal before that, so a step can have an outcome although no attempt has reached it.
+//! In the comments of the fields, "it" is the step. In `numbered!`, a line such as `13, V9 =>` gives the number of a
+//! field in the encoding, and the cluster version that has introduced it. The fields are in that order, so related
+//! fields can be far apart. Most steps use only the first four, and the others belong to these features:
 //!
-//! A wait for a signal is *withdrawn* if the handler has dropped it or does not reach it, so that it does not keep the
-//! signal from other waits.
+//! * **Children**, the tasks that a step submits as one job: `children`, `counts`, `only_child` and `small_children`.
+//! * **Retries of the step's code**, each run of which is a *try*: `tries`, `last_error` and `is_resting`.
+//! * **Undo tasks**: `has_undo`, `undone_by`, `has_failed_undo`, `undo_replay` and `failed_undos_in_children`.
+//! * **A race in the state**, which is one step that waits for the first of several signals or steps, its *sources*:
+//!   `of` and `winner` in that step, and `taken_by` in the signal that has won.
+//! * **A race in the handler**, which awaits several steps, as in `select!`, and drops the others when one returns:
+//!   `losers`, `is_open_race` and `won_after`.
+//! * **Withdrawals**. If the handler drops a wait or does not reach it, the wait is *withdrawn*, so that other waits
+//!   can have its signal: `unreceived_at`, `first_reader`, `withdrawn_end`, `can_withdraw` and `is_unreceived`.
+//! * **Replays**, which keep some steps of a dead task and run the others again: `blamed_by`, `is_patch`,
+//!   `former_children`, and the other fields whose comments mention a replay.
+//!
+//! `StepRecord` is also the form of a step in responses. A field that is marked "only in responses" is filled in when
+//! the step is read. The state wraps the record in a `StoredStep`. The `Row` implementations at the end give each
+//! stored type its key, its tag in the digest, and its `weight`, which is its size for the quota.
 
 use std::sync::Arc;
 
@@ -244,18 +257,25 @@ pub(crate) enum SuspensionState {
     Halted { kind: Arc<str>, pause: Arc<StepPause> },
 }
 
-/// A record of a snapshot image. All steps come first.
+/// One row of the workflows, as it is written to the image of a snapshot. All steps come first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WorkflowItem {
     Step(TaskId, Arc<StoredStep>),
     Undo(TaskId, StepUndo),
+    /// The reason why a task has no live attempt.
     Standing(TaskId, SuspensionState),
+    /// The number of attempts that were suspended since the cluster was created.
     Suspensions(u64),
+    /// A counter that is part of a child's idempotency key. It grows when the child's work is undone, so that a replay
+    /// repeats that work under a new key.
     Round(TaskId, ChildKeyHash, u32),
-    /// These come before the rounds.
+    /// An idempotency key under which work was undone. These come before the `Round` items.
     RetiredKey(ChildKeyHash, RetiredKey),
+    /// A signal in the queue of a task, with its number there.
     Signal(TaskId, u64, QueuedSignal),
+    /// The definition from which signal-with-start submits the next task if this one leaves signals in its queue.
     Starter(TaskId, Starter),
+    /// The input and the headers with which a task has restarted itself (continue-as-new).
     RoundInput(TaskId, RoundInput),
 }
 
@@ -282,7 +302,9 @@ impl StepRecord {
         // The size of each source already includes the names that the end of the race stores: `winner` in this step,
         // and `taken_by` in the source. So the end of a race adds only its value to the size.
         let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
-        let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
+        // Here and below, the small constants allow for the numbers and lengths that accompany each item.
+        let error_and_keys = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
+        // For a response that includes children, `fields_size` measures all numbered fields.
         let child = if self.only_child.is_some() || !self.small_children.is_empty() { self.fields_size() } else { 0 };
         let paths: usize =
             self.repeated_in_children.iter().chain(&self.kept_in_children).map(|path| 5 + path.len()).sum();
@@ -291,7 +313,7 @@ impl StepRecord {
         let failure = self.after_failure_of.as_ref().map_or(0, |name| 5 + name.len());
         let former = self.former_job.as_ref().map_or(0, |job| 25 + job.name.len());
         let lists = paths + undos + losers + failure + former;
-        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + lists
+        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + error_and_keys + child + lists
     }
 
     /// Returns its value, if it is a signal that no attempt has reached and no wait has taken.

@@ -30,25 +30,33 @@ impl Tasks {
         now: ClusterTime,
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
+        // A resting step may suspend the attempt, so an at-most-once task is refused.
         self.check_may_wait(target.task)?;
+        // This is a copy of the stored step, or a new step. Nothing changes until `put` stores it.
         let mut stored = self.reach_step(target, StepKind::Run)?;
         let record = &mut stored.record;
         if record.outcome.is_some() || record.tries.checked_add(1) != Some(tries) {
             return Ok(());
         }
+
         require(pause <= MAX_WAIT, RefusalCode::LONG_WAIT, 0)?;
         record.began.get_or_insert(now);
         (record.attempt, record.tries, record.last_error) = (attempt, tries, Some(kept_line(message)));
         stored.until = (!pause.is_zero()).then(|| Moment::of(When::In(pause), now));
+
+        // Refuse the step if it exceeds a limit or the quota.
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
-        self.note_step_change(target.task, true);
+        // A recorded try counts as progress, which gives the task all its own retries again.
+        let is_progress = true;
+        self.note_step_change(target.task, is_progress);
         Ok(())
     }
 
-    /// Lets the next try of a resting step begin.
-    pub(super) fn end_retry_delay(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
+    /// Lets the next try of a resting step begin, and wakes the task if it sleeps until then. `entry` is the context of
+    /// the log entry that is being applied.
+    pub(super) fn end_retry_delay(&mut self, task: TaskId, name: &str, entry: &mut Step<'_>) {
         self.workflows.edit(task, name, |stored| stored.until = None);
-        self.wake(task, name, step);
+        self.wake(task, name, entry);
     }
 }

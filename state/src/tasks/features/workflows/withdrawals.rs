@@ -6,18 +6,32 @@
 //! the wait, and the signal becomes available to other waits. A withdrawn wait counts as a step that no attempt has
 //! reached, so code that reaches it later begins it again.
 //!
-//! A signal counts as **received** once an attempt has reached a further step, which may depend on its value. It also
-//! counts as received once an attempt that could see it has ended, because that attempt may have acted on it without
-//! storing anything. The exception is an attempt that was suspended at the wait.
+//! A wait is *open* until it has an outcome. An open wait has no signal, so withdrawing it only keeps it from taking
+//! one. `withdraw` is the entry point, and the rest of the file decides whether a signal may return.
 //!
-//! When a wait takes a signal, it stores the last step reached so far (`unreceived_at`), and the number of the first
-//! attempt that can see the signal (`first_reader`). The signal is received as soon as the task is past either of them.
-//! Both are updated when an attempt is suspended at the wait.
+//! # Which signals may return
 //!
-//! A wait is *open* until it has an outcome. A *race* is a wait for the first of several signals, and its `winner` is
-//! the name of the signal that it has taken. Steps are numbered in the order in which they end (`end_order`). A task's
-//! *inbox* is its queue of signals. The parameter `step` is not a step of the workflow, but the context of the log
-//! entry that is being applied.
+//! A signal must not return if the handler may have acted on it, because a second wait would then act on it again. If
+//! the attempt has cancelled the wait, the worker knows that its code has not seen the signal. But suppose that a wait
+//! takes a signal, and that the next attempt runs newer code without that wait. The state must then judge whether the
+//! older code has seen the signal. It counts the signal as **received**, and leaves it with its wait, in two cases:
+//!
+//! * An attempt has reached a further step, which may depend on the signal's value. To notice this, the wait stores the
+//!   last step that had been reached when it took the signal (`unreceived_at`).
+//! * An attempt that could see the signal has ended. It may have acted on the signal without storing anything. To
+//!   notice this, the wait stores the number of the first attempt that can see the signal (`first_reader`).
+//!
+//! An attempt that is suspended at the wait has not seen the signal, so both fields are set again at that moment.
+//! `note_unreceived` sets them, and `is_unreceived_at` compares them with the task's progress.
+//!
+//! # Where a taken signal is stored
+//!
+//! A signal can be in one of three places, and `withdraw` has an arm for each:
+//!
+//! 1. A queued signal has moved from the task's queue of signals, its `inbox`, into the outcome of the wait.
+//! 2. Any other signal is stored as a step with the signal's name. A *race*, which waits for the first of several
+//!    signals, is a separate step. It names the signal as its `winner`, and the signal names the race in `taken_by`.
+//! 3. A simple wait has the name of its signal, so the wait and the signal are one and the same step.
 //!
 //! # Invariants
 //!
@@ -37,13 +51,13 @@ use crate::{Refused, Step};
 
 impl Tasks {
     /// Withdraws a wait, unless it has ended without a signal or must keep its signal. `is_cancelled` is true if the
-    /// attempt's code has cancelled the wait.
+    /// attempt's code has cancelled the wait. `entry` is the context of the log entry that is being applied.
     pub(super) fn withdraw(
         &mut self,
         TargetStep { task, name, .. }: TargetStep<'_>,
         fence: Fence,
         (is_cancelled, requeued_as): (bool, Option<&str>),
-        step: &mut Step<'_>,
+        entry: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(task, fence)?;
         let stored = self.workflows.step(task, name).ok_or(Refused::NotFound)?.clone();
@@ -60,8 +74,9 @@ impl Tasks {
         if !may_return || !workflows.can_withdraw(task, wait) {
             return Ok(());
         }
-        // The record is reset to a wait that has not begun. It remembers its end number, so that the number is not
-        // reused.
+
+        // The record is reset to a wait that has not begun. Steps are numbered in the order in which they end
+        // (`end_order`). The record remembers its number in `withdrawn_end`, so that no other step gets it.
         let withdrawn_end = wait.withdrawn_end.max(wait.end_order);
         let mut record = StepRecord { attempt, withdrawn_end, ..wait.reopened_as(StepKind::Signal) };
         // A taken signal is stored in one of three ways, which determines how it returns.
@@ -79,7 +94,7 @@ impl Tasks {
         }
         workflows.put(task, StoredStep { record, until: stored.until });
         // Another wait may take the returned signal.
-        self.offer_to_waits(task, signal_name, step);
+        self.offer_to_waits(task, signal_name, entry);
         Ok(())
     }
 
@@ -95,13 +110,13 @@ impl Tasks {
         let wait = self.workflows.step(task, name).map(|stored| &stored.record);
         if wait.is_some_and(|wait| wait.outcome.is_some() && self.is_withdrawable(task, wait)) {
             let last = self.workflows.last_reached(task);
-            let (attempts, is_live) = {
+            let (attempts, live_attempt_can_see) = {
                 let record = self.records[&task].record();
                 (record.attempts, record.grant().is_some() && !is_suspended)
             };
             // This is the number of the live attempt if that can still see the signal, and otherwise the number of the
             // next one.
-            let first_reader = attempts.saturating_add(u32::from(!is_live));
+            let first_reader = attempts.saturating_add(u32::from(!live_attempt_can_see));
             self.workflows
                 .edit(task, name, |wait| (wait.record.unreceived_at, wait.record.first_reader) = (last, first_reader));
         }
@@ -111,8 +126,8 @@ impl Tasks {
 impl Workflows {
     /// Returns true if a step is a wait for a signal that is open, or that has taken a signal which can return.
     fn can_withdraw(&self, task: TaskId, wait: &StepRecord) -> bool {
-        // These are the three cases of `withdraw`: the signal came from the queue, or the wait is not a race (`of` is
-        // empty) and stores the signal itself, or the signal is another step.
+        // These are the three places of a signal: it came from the queue (1), or the wait is not a race, so that its
+        // list of competitors `of` is empty (3), or it is another step, which only this race has read (2).
         let can_return =
             || wait.queued_as.is_some() || wait.of.is_empty() || self.signal_taken_by(task, wait).is_some();
         let has_signal = || matches!(wait.outcome, Some(StepOutcome::Value(_))) && can_return();
@@ -121,6 +136,8 @@ impl Workflows {
 
     /// Returns the position of the last step that an attempt has reached, even if that step was withdrawn.
     pub(super) fn last_reached(&self, task: TaskId) -> Option<StepPosition> {
+        // All names sort after the empty one, so these are all steps of the task. A withdrawn wait has no `began`, but
+        // still names its attempt.
         let steps = self.steps_after(task, "").map(|stored| &stored.record);
         steps.filter(|step| step.began.is_some() || step.attempt > 0).map(StepRecord::position).max()
     }

@@ -18,9 +18,12 @@ use crate::tasks::sending::{SentPath, without_times};
 /// and its files, each preceded by its length.
 pub(super) struct LineSpool {
     file: BufWriter<File>,
+    /// The hash of all payloads so far.
     payloads: Sha256,
+    /// The hash of all line numbers so far. It is separate, so that an error can say that only the numbers differ.
     numbers: Sha256,
     pub(super) lines: u64,
+    /// The total size of the lines, their payloads and their lists of files.
     bytes: u64,
 }
 
@@ -33,23 +36,31 @@ impl LineSpool {
         Ok(Self { file, payloads: Sha256::new(), numbers: Sha256::new(), lines: 0, bytes: 0 })
     }
 
+    /// Appends a line. `sent` lists the files that are sent with its command.
     pub(super) fn push(&mut self, line: &SourceLine, payload: &[u8], sent: &[SentPath]) -> Result<(), Diagnostic> {
         // The hash leaves out the modification times of sent files, so that touching a file does not make another job.
         let timeless = (!sent.is_empty()).then(|| without_times(payload, sent));
-        let signed = timeless.as_deref().unwrap_or(payload);
-        let sent = serde_json::to_vec(sent).expect("paths have a JSON form");
-        let (text_len, len) = (line.text.len() as u64, payload.len() as u64);
-        (self.lines, self.bytes) = (self.lines + 1, self.bytes + text_len + len + sent.len() as u64);
+        let hashed_payload = timeless.as_deref().unwrap_or(payload);
+        let sent_json = serde_json::to_vec(sent).expect("paths have a JSON form");
+
+        let (text_len, payload_len, sent_len) = (line.text.len() as u64, payload.len() as u64, sent_json.len() as u64);
+        self.lines += 1;
+        self.bytes += text_len + payload_len + sent_len;
         if self.lines > LINES_MAX || self.bytes > BYTES_MAX {
             let why =
                 format!("a job can have at most {LINES_MAX} lines, and {} GiB with their commands", BYTES_MAX >> 30);
             return Err(Diagnostic::new(Code::TooLarge, why).hint("split the input, or run it without --job"));
         }
-        let [number, text_len, len, sent_len] = [line.number, text_len, len, sent.len() as u64].map(u64::to_le_bytes);
-        self.numbers.update(number);
-        self.payloads.update((signed.len() as u64).to_le_bytes());
-        self.payloads.update(signed);
-        let parts = [&number[..], &text_len[..], &line.text[..], &len[..], payload, &sent_len[..], &sent[..]];
+
+        self.numbers.update(line.number.to_le_bytes());
+        // The length keeps `ab`, `c` apart from `a`, `bc`.
+        self.payloads.update((hashed_payload.len() as u64).to_le_bytes());
+        self.payloads.update(hashed_payload);
+
+        let [number, text_len, payload_len, sent_len] =
+            [line.number, text_len, payload_len, sent_len].map(u64::to_le_bytes);
+        let parts =
+            [&number[..], &text_len[..], &line.text[..], &payload_len[..], payload, &sent_len[..], &sent_json[..]];
         parts.into_iter().try_for_each(|part| self.file.write_all(part)).map_err(failure)
     }
 
