@@ -1,8 +1,16 @@
 //! Commands of the replicated log.
 //!
-//! The types that the commands carry are here, too. The largest is `WorkerOffer`, in which a worker tells the master
-//! what it can run. Some of its fields concern *parents*: attempts that keep running while they wait for tasks that
-//! they have submitted.
+//! Every change of the replicated state is a `Command`. Two of its variants contain most of the others:
+//!
+//! * `Command::Client` carries an `Operation` that a client has requested, such as the write of a key.
+//! * `Command::Master` carries a `MasterCommand`, a decision such as the grant of an attempt to a worker.
+//!
+//! "Answered with" names the result of applying a command, and "Since" the first cluster version that has it. Labels
+//! such as F12 name rules in `docs/internals/rules.md`.
+//!
+//! The types that the commands carry follow. The largest is `WorkerOffer`, in which a worker tells the master what it
+//! can run. Some of its fields concern *waiting parents*: attempts that stay on their worker while they wait for tasks
+//! that they have submitted. Such a parent lends its CPUs to other attempts, but keeps its other resources.
 //!
 //! # Invariants
 //!
@@ -452,7 +460,9 @@ pub enum MasterCommand {
 numbered_in_old_form! {
     /// The offer of a node or of an external worker to the master. It is encoded as the public [`Offer`].
     ///
-    /// A new fact is one more numbered field, of at most 128 bytes when encoded.
+    /// The released encoding has no place for the fields after `and`. They are stored under their numbers, in a part of
+    /// that encoding which all releases pass on unchanged. A new fact is one more numbered field, of at most 128 bytes
+    /// when encoded.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
     #[serde(into = "Offer", from = "Offer")]
     pub struct WorkerOffer {
@@ -485,8 +495,8 @@ numbered_in_old_form! {
         8 => pub nesting: Option<super::Nesting>,
         /// The number of attempts that may wait at its node for a slot (D43).
         9 => pub prefetch: u32,
-        /// The limits on further tasks that would hold resources while they wait, while waiting parents keep resources
-        /// on this worker.
+        /// The capacity for further resource holders, which are tasks that would keep resources while they wait for
+        /// other tasks. It applies while waiting parents keep resources on this worker.
         14 => pub keeper_room: Option<super::KeeperRoom>,
         /// Its GPUs, if grants may name them.
         40 => pub gpus: Option<Box<super::GpuOffer>>,
@@ -507,7 +517,8 @@ impl WorkerOffer {
         free
     }
 
-    /// Returns the resources that become free even if no waiting parent ends.
+    /// Returns the resources that become free even if no waiting parent ends: all CPUs, and the other resources except
+    /// for those that the parents hold.
     #[must_use]
     pub fn attainable(&self) -> Resources {
         self.free_beside(&self.held_by_parents)

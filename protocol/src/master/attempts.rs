@@ -1,26 +1,37 @@
 //! The master's handling of task attempts: grants, dispatches, and attempts that are taken back.
 //!
-//! A *grant* is the log's decision that a worker runs an attempt. Once it is applied, the master *dispatches* the
-//! attempt, which means that it sends the attempt to the worker. If the worker dies, gives up or exceeds the time
-//! limit, the master *takes the attempt back*: it proposes to end the grant, so that the task can run again.
+//! Follow one attempt. The log *grants* it to a worker, under a fencing token (`fence`) that identifies the grant. The
+//! master then enters it into the worker's *ledger*, the list of the attempts that occupy that worker (`on_assigned`),
+//! and sends it to the worker (`dispatch`). When the log has applied the result, `end_grant` frees the slot. Read these
+//! three functions first. The rest of the file handles two kinds of trouble.
 //!
-//! A worker greets the master with a *hello*, and the master confirms its session with a *welcome*. The hello and each
-//! renewal are *reports*, which list the attempts that the worker holds. A *fence* is the fencing token that identifies
-//! a grant. A *suspect* is a task under which so many workers have died that one more death could fail it. The master
-//! takes an attempt back by adding it to `releases`.
+//! # The dispatch is lost
 //!
-//! Like `releases`, the fields `finishes` (reported results), `endings` (sessions of workers) and `releasing` (dead
-//! processes whose client sessions may end) hold decisions that the log has not applied yet. The *ledger* of a worker
-//! lists the attempts that occupy it.
+//! A worker begins each link with a *hello*, which the master confirms with a *welcome*. The hello and each renewal of
+//! the worker's session are *reports*: they list the attempts that the worker holds. `reconcile` compares each report
+//! with the grants. For that, each grant has a `DispatchState`:
 //!
-//! `DispatchState` records what the worker can know of a grant. It is `Never` until the first dispatch, then
-//! `OnThisLink`, and `Earlier` if it must be sent again, for example on a new link. It becomes `Missing` if a report
-//! lacks the attempt, `Again` after the repeated dispatch, and `Judged` once the log has accepted or rejected the
-//! result.
+//! | state | meaning |
+//! |---|---|
+//! | `Never` | It has not been dispatched, so the attempt has certainly not started. |
+//! | `Earlier` | The worker may have heard of it, but it must be dispatched again, for example on a new link. |
+//! | `OnThisLink` | It was dispatched on the present link, or the worker reports it. |
+//! | `Missing` | One report lacked it, or the link was too congested to send it. |
+//! | `Again` | It was dispatched again, because reports lacked it. |
+//! | `Judged` | The log has accepted or rejected its result. |
 //!
-//! The usual path is `on_assigned`, `dispatch` and `end_grant`. `reconcile` repairs lost messages after each report.
-//! *Evidence* of a death is a closed link together with a refused connection, which can mislead; *proof* cannot. They
-//! are handled by `on_evidence` and `on_proof`, which use the `take_back_*` methods.
+//! # The worker dies, gives up or exceeds the time limit
+//!
+//! The master then *takes the attempt back*, so that the task can run again. It adds the attempt to `releases`, which
+//! holds such decisions until the log has applied them. `finishes` does the same for reported results, `endings` for
+//! the sessions of workers, and `releasing` for dead processes whose client sessions may end.
+//!
+//! The cause of a release decides what it costs the task. `HandedBack` says that the attempt never started. `NotHeld`
+//! says that it may have started, but the task is not to blame. `Evidence` counts the worker's death against the task.
+//! A task fails after too many deaths, and is a *suspect* when one more could fail it.
+//!
+//! The master learns of a death from *evidence*, a closed link and a refused connection, which can mislead
+//! (`on_evidence`), or from *proof*, which cannot (`on_proof`).
 //!
 //! # Invariants
 //!
@@ -59,12 +70,15 @@ impl Master {
         if session_incarnation.is_some_and(|current| current > incarnation) {
             return;
         }
-        // The node's own session may have ended already, for example after a goodbye.
+        // End the client sessions of the process. That is needed even if the node's own session has ended already, for
+        // example after a goodbye.
         self.releasing.insert(Host { node, incarnation }, ());
         // The external workers that cannot move to another node are lost with this one.
         self.lose_outside_at(now, node);
+
         let Some(worker) = self.workers.get_mut(&node).filter(|worker| worker.session.is_some()) else { return };
         worker.is_dead = true;
+        // Forget the hello, so that the worker must send a new one if it is alive after all.
         worker.greeted = None;
         // A worker that has said goodbye did not die. The end of its session is in flight and takes back its grants.
         let has_left = worker.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_some());
@@ -106,6 +120,7 @@ impl Master {
             let cause = if never_started { ReleaseCause::HandedBack } else { ReleaseCause::NotHeld };
             // A worker that refuses to start an attempt counts as full until its next report.
             worker.is_full = never_started;
+            // It has lost an attempt if it gives up one that may have started.
             worker.has_lost_attempt |= !never_started;
             self.releases.insert((task, fence), cause);
         } else if !never_started
@@ -113,6 +128,7 @@ impl Master {
             && self.excuses.len() < UNDER_WAY_MAX
             && !is_on(Bug::BlamesTasksForLostContact)
         {
+            // The attempt was taken back already. Cluster versions before 11 have no command for an excuse.
             self.excuses.insert((task, fence));
         }
     }
@@ -148,10 +164,11 @@ impl Master {
         }
     }
 
-    /// Compares the attempts that a worker holds with its grants (F11). A missing attempt is dispatched again. Either
-    /// the dispatch was lost, or the worker recognises the fence and hands the attempt back. `seen` is the highest
-    /// fence that the worker has seen. A missing attempt above it may still be in flight, so it is dispatched again
-    /// only if a second report lacks it. After a hello, which has no `seen`, the dispatch waits for the welcome.
+    /// Compares the attempts that a worker holds with its grants (F11), and dispatches the missing ones again. If the
+    /// first dispatch was lost, the worker then starts the attempt. Otherwise it recognises the fence, and hands the
+    /// attempt back.
+    ///
+    /// `seen` is the highest fence that the worker has seen. It is `None` if the report is a hello.
     pub(super) fn reconcile(&mut self, report: &WorkerReport, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
         self.repeat_stops(node, effects);
@@ -169,7 +186,9 @@ impl Master {
                 // The attempt is not expected at the worker: it still has to be dispatched on this link, or its result
                 // was handled.
                 DispatchState::Never | DispatchState::Earlier | DispatchState::Judged => {}
+                // After a hello, the dispatch waits for the welcome.
                 _ if seen.is_none() => self.live_tasks.set_dispatch(task, DispatchState::Earlier),
+                // The dispatch may still be in flight, so it is repeated only if a second report lacks it.
                 DispatchState::OnThisLink if !is_seen => self.live_tasks.set_dispatch(task, DispatchState::Missing),
                 DispatchState::OnThisLink | DispatchState::Missing | DispatchState::Again => {
                     self.dispatch_again(task, effects)
@@ -226,6 +245,7 @@ impl Master {
             timeout: spec.timeout,
             once_key: spec.once_key.clone(),
         };
+        // `compat::dispatched` returns the options of the task, even if an old record has them in its labels.
         let message = match compat::dispatched(record, &worker.offer) {
             options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: dispatched_grant },
             options => ToWorker::DispatchWith { epoch: self.epoch, grant: dispatched_grant, options },
@@ -280,6 +300,7 @@ impl Master {
             self.unreserve(task);
             return;
         };
+        // `due` has the times at which attempts exceed their time limits.
         if !self.due.is_empty() {
             self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
         }
@@ -294,6 +315,8 @@ impl Master {
                 worker.ledger.remove(LedgerKey::Attempt(grant.fence));
             }
         }
+
+        // Tell the worker to stop, unless the attempt is given up, was never dispatched, or has reported its result.
         let cause = self.releases.remove(&(task, grant.fence));
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));
         if !is_given_up && !matches!(dispatch, DispatchState::Never | DispatchState::Judged) {
@@ -332,6 +355,9 @@ impl Master {
     }
 
     /// Takes back an attempt on evidence of its worker's death, unless the worker may still return with it (D26).
+    ///
+    /// `awaits_return` is true shortly after an outage of the cluster, for a task with `survive_outage`. The outage may
+    /// then have caused the evidence, so the attempt is taken back only if it was never dispatched.
     pub(super) fn take_back_from_the_dead(&mut self, now: Nanos, task: TaskId, fence: Fence) {
         if self.awaits_return(now, task) {
             self.take_back_unheard(task, fence);
@@ -355,8 +381,8 @@ impl Master {
         }
     }
 
-    /// Takes back the [spared](Self::is_spared) attempts of a worker that has died. This happens before its session
-    /// ends in the same entry, which counts against all other tasks that ran there.
+    /// Takes back the [spared](Self::is_spared) attempts of a worker that has died. The end of its session follows in
+    /// the same entry, and counts the death against every task that still has a grant there.
     pub(super) fn take_back_spared(&mut self, now: Nanos, node: NodeId) {
         for (fence, task) in self.grants_of(node) {
             if self.is_spared(now, task) {
@@ -376,11 +402,12 @@ impl Master {
         self.live_tasks.loss_pause = self.profile.renewal * renewals;
     }
 
-    /// Returns true if a task is *spared*: the death of its worker does not count against it. This applies to a task
-    /// that would fail if one more death were counted, while something else may be the cause.
+    /// Returns true if a task is *spared*: the death of its worker does not count against it.
     ///
-    /// The likely cause is an attempt that began shortly before the death, so the task is blamed only if it was the
-    /// only such attempt. A task is spared at most [`SPARED_MAX`] times, because it may be the cause nevertheless.
+    /// Suppose that a harmless task has run beside one that crashes its workers. Both become suspects, and the next
+    /// death would fail both. The likely cause is an attempt that began shortly before the death, so a suspect is
+    /// blamed only if it was the only such attempt. It is spared at most [`SPARED_MAX`] times, because it may be the
+    /// cause nevertheless.
     fn is_spared(&self, now: Nanos, task: TaskId) -> bool {
         let Some((record, grant, _)) = self.live_tasks.granted(task) else { return false };
         let may_be_spared =
@@ -391,8 +418,8 @@ impl Master {
             return false;
         }
         let time = self.clock.time(now);
-        // An attempt is on trial while it is young enough to be the cause. The trial of a task that is no suspect is
-        // short.
+        // An attempt is on trial while it is young enough to be the cause. `trial` returns that time: a second, and for
+        // a suspect also twice as long as it has run before earlier deaths.
         let is_on_trial = |task: &TaskId| {
             let granted = self.live_tasks.granted(*task).filter(|(_, _, dispatch)| *dispatch != DispatchState::Never);
             granted.is_some_and(|(record, grant, _)| {

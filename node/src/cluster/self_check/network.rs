@@ -10,6 +10,10 @@
 //! The two disagree for a moment whenever a node starts or dies. A disagreement therefore counts only if it lasts
 //! longer than gossip needs to catch up, and if the other node has not restarted meanwhile. A missing link alone means
 //! nothing, because nodes without the log have no links to each other.
+//!
+//! `NetworkCheck::update` makes one check, and calls one method for each row of the table. `Streaks` counts for how
+//! many checks each disagreement has lasted. It identifies a process by a `VoterProcess`, which is a node id with an
+//! incarnation, and despite its name stands for any node here.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +32,14 @@ use crate::cluster::unheard_voters::VoterProcess;
 
 /// The input of one check.
 pub(super) struct Observation<'a> {
+    /// The status of this node's replica. `master_fresh` is true if it knows a working master.
     pub(super) status: &'a Status,
+    /// The members and the master according to gossip. A member's `link` is the address at which it accepts links.
     pub(super) view: &'a View,
+    /// The peers to which a link is up.
     pub(super) links: &'a [Peer],
+    /// The faults that the links have seen: `dials` has the addresses whose last dial has failed, `failing` the nodes
+    /// whose links have failed recently, and `loss` the link with the worst packet loss.
     pub(super) troubles: &'a Troubles,
 }
 
@@ -94,8 +103,13 @@ impl NetworkCheck {
         let members = (!dials.is_empty()).then(|| seen.view.active()).into_iter().flatten();
         let failed_dials = members.filter(|member| dials.contains_key(&member.link) && seen.lacks_link_to(member));
         let lasting = self.failed_dials.update(failed_dials.map(process_and_liveness));
+
+        // The links report their own repeated failures. Add the members that cannot even be dialled.
         let mut faults = seen.troubles.failing.clone();
-        faults.extend(lasting.into_iter().map(|node| (node, dials[&seen.view.members[&node].link])));
+        for node in lasting {
+            let address = seen.view.members[&node].link;
+            faults.insert(node, dials[&address]);
+        }
         let to_master = seen.view.master.and_then(|(_, master)| faults.get_key_value(&master));
         to_master.or_else(|| faults.first_key_value()).map(|(&node, &fault)| FailingLink { node, fault })
     }
@@ -111,6 +125,7 @@ impl NetworkCheck {
         self.unreached_master.update(unreached.map(process_and_liveness)).pop()
     }
 
+    /// Returns the nodes that have had a link for some time, although gossip does not reach them.
     fn without_gossip(&mut self, seen: &Observation<'_>) -> WithoutGossip {
         let is_missed = |peer: &&Peer| {
             seen.view.members.get(&peer.node).is_none_or(|member| member.state == MemberState::Unreachable)
@@ -123,6 +138,7 @@ impl NetworkCheck {
 
     /// Returns the loss to publish. If several links lose about the same share, it keeps naming the same one.
     fn loss(&mut self, found: Option<PacketLoss>) -> Option<PacketLoss> {
+        // `with_hysteresis` returns the earlier value unless the two differ by more than a factor of 1.5.
         let is_close = |earlier: &PacketLoss, found: PacketLoss| {
             with_hysteresis(Some(earlier.percent.into()), found.percent.into()) == u32::from(earlier.percent)
         };

@@ -5,8 +5,10 @@
 //! running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a flood of failures takes
 //! at most one slot of each worker from more urgent work.
 //!
-//! `place` is called for both kinds of `HookSlot`. It visits the queue of each *class* of hooks, which are hooks with
-//! the same requirements. `Candidates` tracks the workers that can still take a task during this placement.
+//! A *placement* is one pass in which the master assigns ready tasks to workers. It calls `place` twice: with
+//! `HookSlot::Next` before it places other tasks, and with `HookSlot::Extra` afterwards. `place` visits the queue of
+//! each *class* of hooks, which are hooks with the same requirements. `Candidates` tracks the capacity that the workers
+//! have left, and `TaskPlacement::take` subtracts a placed hook from it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -46,13 +48,16 @@ impl HookSlot {
 /// Places at most `limit` of the hooks that get such a slot.
 pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: usize) -> Vec<TaskPlacement> {
     let mut candidates = Candidates::new(cluster);
-    // With a limit of 0, this places nothing. It only excludes the workers that are kept free for the trials of
-    // suspects, which are tasks that may have killed their workers. Prefetching is off while a suspect waits.
+    // A *suspect* is a task that may have killed its workers, so it waits for a worker on which nothing else begins.
+    // `isolate` places suspects. With a limit of 0, it only excludes the workers that are kept free for them.
     isolate(cluster, &mut candidates, 0);
+    // To prefetch is to grant a task to a worker without a free slot. That is off while a suspect waits.
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
+
     let mut queues =
         Vec::from_iter(cluster.live_tasks.ready_hooks().filter(|(class, _)| slot.suits(class.requirements)));
-    // `ranks` yields the tasks of a queue in their order, so the queue with the most urgent hook comes first.
+    // `ranks` yields the sort keys of a queue's tasks in their order, each with the priority first and the id last. So
+    // the queue with the most urgent hook comes first.
     queues.sort_by_cached_key(|(_, tasks)| tasks.ranks().next());
     let (mut placements, mut workers_with_new_hook) = (Vec::new(), BTreeSet::new());
     for (class, tasks) in queues {
@@ -73,6 +78,7 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
 
 /// Chooses a worker as for any other task. Returns it only if a hook may go first there.
 fn find_next_slot<'a>(class: TaskClassRef<'a>, task: TaskId, candidates: &mut Candidates<'a>) -> Option<NodeId> {
+    // The third argument lists the rivals to which a task must leave a busy worker's next free slot. A hook has none.
     let node = pick(&mut WorkerSearch::new(class, candidates)?, task, std::iter::empty, candidates)?;
     let worker = &candidates.cluster_view().workers[&node];
     // One in `AGED_EVERY` grants is left to other tasks. Endless hooks would otherwise starve them on a worker with one
@@ -93,11 +99,12 @@ fn find_extra_slot<'a>(
         if workers_with_new_hook.contains(&node) || !candidates.fits(node, requirements) {
             return false;
         }
+        // Let one slot of the worker appear free, and then apply the ordinary rules of placement.
         candidates.open_extra_slot(node);
         candidates.admit(&task, node).is_ok()
     };
-    // The index only suggests workers: `narrowest` those that may meet the requirements, and `with_spare` those that
-    // may have enough free resources. `admits` decides.
+    // `index` has the workers with a free extra slot, and only makes suggestions: `narrowest` returns those that may
+    // meet the requirements, and `with_spare` those that may have enough free resources. `admits` decides.
     if requirements.resources.is_empty() {
         index.narrowest(requirements)?.workers().find(admits)
     } else {

@@ -1,12 +1,22 @@
 //! The life of one key on a host: its queue of messages, and its successive instances.
 //!
-//! An *instance* is one run of the key's actor. The first message for a key starts an instance, which handles the
-//! queued messages one at a time, and is stopped when it is idle or its shard moves. If it fails, the next instance
-//! continues with the queue. A batch is *settled* when the host has told its sender what has become of its messages.
+//! Suppose that a sender delivers a *batch* of messages for the sharded actor `cart/42`. The host queues the batch
+//! (`enqueue`), and starts an *instance*, which is one run of that actor. It passes the messages to the instance one at
+//! a time, and then *settles* the batch: it tells the sender what has become of them. A batch can also be settled
+//! early, and the sender then sends the rest again. The instance is stopped when it is idle. If it fails, the next
+//! instance continues with the queue.
 //!
-//! A *call* is a message whose sender waits for a reply, and a *cast* is one without a reply. The *depth* of a call
-//! counts the handlers that wait for it; `shard` explains how a revoked shard uses it. A fencing token is *spent* when
-//! an instance that had it has failed, and the next instance waits for a new one.
+//! This code runs no actor itself. It pushes *orders*, such as `Start`, `Pass` and `Stop`, and the driver reports their
+//! results to `on_started`, `on_finished` and `on_stopped`. Read `advance` first, which chooses the next order.
+//!
+//! Three more things decide what may run:
+//!
+//! * A message is a *call*, whose sender waits for a reply and may time out, or a one-way *cast*.
+//! * A shard is *revoked* when it must move to another host, for which all its instances must stop. But a handler may
+//!   be waiting for a nested call to this shard. So each call has a *depth*, the number of handlers that wait for it,
+//!   and a revoked shard still takes the calls that are deeper than one of its other instances (`shard.takes`).
+//! * Each instance starts with the shard's present fencing token (`token`). If the instance fails, work that it has
+//!   begun may still take effect. The token is then *spent*, and no instance starts until the shard has a greater one.
 //!
 //! # Invariants
 //!
@@ -135,6 +145,7 @@ impl HostedActor {
     }
 
     pub(super) fn enqueue(&mut self, batch: QueuedBatch, cx: &mut HostContext<'_>) {
+        // Note that the sender expects a response for the batch, and one for each call in it.
         for id in batch.waiting_calls().chain([batch.id]) {
             cx.responses.open(batch.from, id, cx.key);
         }
@@ -144,6 +155,7 @@ impl HostedActor {
 
     /// Starts an instance, gives it the next message or stops it, whichever is due.
     pub(super) fn advance(&mut self, cx: &mut HostContext<'_>) {
+        // Nothing is due while the instance is busy.
         let instance_depth = match &self.instance {
             Some(InstanceRecord { phase: InstancePhase::Starting | InstancePhase::Handling(_), .. }) => return,
             instance => instance.as_ref().map(|instance| instance.depth),
@@ -155,6 +167,8 @@ impl HostedActor {
             // The shard is moving. A batch stays only if it can still run here, and if the shard still takes it or the
             // sender could not send its remainder again. All other batches go back to their senders.
             let can_run = (is_idle || may_start_instance) && cx.now.since(revoked_at) < cx.settings.stop_timeout;
+            // `is_returnable` is false only if the batch is partly handled, and its sender uses the older protocol, in
+            // which it can only repeat a whole batch.
             let belongs_here = |batch: &QueuedBatch, shard: &HostedShard| {
                 shard.takes(batch.depth, instance_depth) || !batch.is_returnable()
             };
@@ -177,6 +191,7 @@ impl HostedActor {
                 depth,
                 has_taken_message: false,
             });
+            // The shard counts its instances by depth, for `takes`.
             cx.shard.add_instance(depth);
             cx.orders.push(ShardHostOrder::Start { key: cx.key.clone(), token, depth });
         }
@@ -188,6 +203,8 @@ impl HostedActor {
         }
     }
 
+    /// Handles the outcome of the message that the instance was handling, if there is one. With `Interrupted` and
+    /// `NotTaken`, the instance is ending: it may have handled the message, or has not seen it.
     pub(super) fn on_finished(&mut self, outcome: MessageOutcome, cx: &mut HostContext<'_>) {
         let Some(instance) = self.instance.as_mut().filter(|it| matches!(it.phase, InstancePhase::Handling(_))) else {
             return;
@@ -202,7 +219,8 @@ impl HostedActor {
         if outcome != MessageOutcome::NotTaken {
             (instance.has_taken_message, self.failed_starts, self.has_warned) = (true, None, false);
         }
-        // The driver reports the outcome of a call separately.
+        // A message that was not taken waits for the next instance. The failure of a cast is recorded in its batch. The
+        // driver reports the outcome of a call separately.
         let (id, is_cast) = (waiting.message.id, !waiting.message.is_call);
         match outcome {
             MessageOutcome::NotTaken if !is_on(Bug::DropsUntakenMessages) => batch.put_back(waiting),
@@ -213,6 +231,7 @@ impl HostedActor {
         if batch.is_empty() { self.settle(batch, cx) } else { self.queue.push_back(batch) }
     }
 
+    /// Handles the end of the instance. A message that it had not finished returns to the queue.
     pub(super) fn on_stopped(&mut self, end: InstanceEnd, cx: &mut HostContext<'_>) {
         self.on_finished(MessageOutcome::NotTaken, cx);
         let Some(instance) = self.instance.take() else { return };
@@ -220,12 +239,11 @@ impl HostedActor {
         let has_failed = end != InstanceEnd::Orderly && !is_on(Bug::KeepsSpentTokens);
         // If the instance had an older token, the shard's current token is already greater, so it is not spent.
         cx.shard.is_token_spent |= has_failed && instance.token == cx.shard.token;
+
         // The rest handles a failed start: an instance that has ended before its first message, although messages wait
         // and the host has not stopped it for a move.
-        if instance.has_taken_message
-            || self.queue.is_empty()
-            || cx.shard.revoked_at.is_some() && end == InstanceEnd::Orderly
-        {
+        let has_stopped_for_move = cx.shard.revoked_at.is_some() && end == InstanceEnd::Orderly;
+        if instance.has_taken_message || self.queue.is_empty() || has_stopped_for_move {
             return;
         }
         let reason = match end {
@@ -235,6 +253,7 @@ impl HostedActor {
         // A caller wants to know the reason now. The other messages go back to their senders, where they can expire.
         self.fail_calls(&DeliveryFailure::NotStarted(reason.clone()), |_| true, cx);
         self.settle_if(cx, |_, _| true);
+        // The next start follows after a backoff.
         let earlier = self.failed_starts.take();
         let (since, pause) = earlier.map_or((cx.now, BACKOFF.first), |it| (it.since, BACKOFF.after(it.pause)));
         self.failed_starts =
@@ -264,8 +283,9 @@ impl HostedActor {
             cx.orders.push(ShardHostOrder::Warn(cx.key.clone(), trouble));
         }
         let Some(InstanceRecord { phase, since, work_since, .. }) = &self.instance else { return };
-        // A call that the shard has taken during its move gets the whole timeout, too. `advance` begins no work after
-        // one timeout, so a move takes at most two.
+        // The instance is killed `stop_timeout` after it began to stop, or after its shard was revoked. If it has got
+        // work since the revocation, the time counts from there. `advance` begins no work after one timeout, so a move
+        // takes at most two.
         let moving_since = cx.shard.revoked_at.map(|revoked_at| revoked_at.max(*work_since));
         let stopping_since = moving_since.into_iter().chain(matches!(phase, InstancePhase::Stopping).then_some(*since));
         if stopping_since.min().is_some_and(|since| cx.now.since(since) >= cx.settings.stop_timeout) {
@@ -289,6 +309,7 @@ impl HostedActor {
                 continue;
             }
             let instance = self.instance.as_mut().expect("the instance is idle");
+            // The instance takes on the depth of the batch, so it moves in the shard's counts.
             cx.shard.remove_instance(mem::replace(&mut instance.depth, batch.depth));
             cx.shard.add_instance(batch.depth);
             instance.work_since = cx.now;
@@ -310,6 +331,7 @@ impl HostedActor {
         cx.orders.push(ShardHostOrder::Stop(cx.key.clone()));
     }
 
+    /// Fails the waiting calls that match, and tells their callers.
     fn fail_calls(
         &mut self,
         why: &DeliveryFailure,
@@ -325,6 +347,7 @@ impl HostedActor {
         }
     }
 
+    /// Settles the queued batches for which `is_due` is true, even if they have unhandled messages.
     fn settle_if(&mut self, cx: &mut HostContext<'_>, is_due: impl Fn(&QueuedBatch, &HostedShard) -> bool) {
         for batch in mem::take(&mut self.queue) {
             if is_due(&batch, cx.shard) { self.settle(batch, cx) } else { self.queue.push_back(batch) }
@@ -351,6 +374,7 @@ impl InstanceRecord {
 impl HostContext<'_> {
     /// Reports a failure to a caller immediately, because the batch of its call may not be settled for a long time.
     fn fail_call(&mut self, batch: &QueuedBatch, id: u64, why: DeliveryFailure) {
+        // `close` returns `None` if the call needs no further response.
         if self.responses.close(batch.from, id).is_some() {
             self.responses.send(batch.from, Response::Reply(id, Err(why)));
         }

@@ -65,6 +65,8 @@ class Claim(Generic[G]):
             own_hangup()
             try:
                 if guard := self._claim_once(end, is_first):
+                    # A released guard that is entered again repeats the claim, with the same wait. If the primitive
+                    # is exclusive, threads that share the guard take turns.
                     guard._claim_again = self._take_again
                     guard._wait = None if wait is None else max(wait, 0.0)
                     guard._is_exclusive = self.path.startswith(EXCLUSIVE_PATHS) and not self.fields.get("shared")
@@ -88,6 +90,8 @@ class Claim(Generic[G]):
         # response of the cluster. The requests of all other claims end soon after the deadline.
         requests_end = end if may_wait and not is_first else math.inf
         with ExitStack() as cleanup:
+            # `cleanup` undoes this try on every exit, unless `pop_all` has disarmed it. A session's `valid_for` is the
+            # time for which it certainly lasts, and is zero if it may have ended.
             session = self.session or cleanup.enter_context(self.open_session(self._timeout(requests_end)))
             if self.session and not session.valid_for:
                 raise Lost(f"session {session.id} may have ended", code="lost", hint="open a new session")
@@ -112,7 +116,9 @@ class Claim(Generic[G]):
                     raise
                 time.sleep(PAUSE)
                 return None
-            # Cluster time stands still during an outage, so a grant can arrive after the session has expired here.
+
+            # A claim with a fence is granted. But cluster time stands still during an outage, so a grant can arrive
+            # after the session has expired here.
             if view.get("fence") is not None and session.valid_for:
                 guard = self.guard(session._http, session, self.path, view, owns_session=self.session is None)
                 cleanup.pop_all()
@@ -174,6 +180,7 @@ class Claim(Generic[G]):
             span = min(LONG_POLL, left)
             try:
                 path = f"{self.path}/claims/{view['claim']}?wait={int(span * 1000) + 1}ms"
+                # `send` adds `wait` to the timeout, so `span` is subtracted here.
                 timeout = self._timeout(end - span)
                 view = session._http.send("GET", path, wait=span, timeout=timeout, hangup=own_hangup()).json()
             except Unavailable as error:
@@ -187,14 +194,18 @@ class Claim(Generic[G]):
         """Raise an error unless a claim that has not become a guard may be made again."""
         state, is_valid = view.get("state"), session.valid_for > 0
         if state == "settled":
+            # The primitive is a once, and its outcome has been recorded.
             raise TenureError(f"the {view['right']} has an outcome already", code="settled")
         if state == "waiting" and is_valid:
+            # The wait has timed out. One more try follows, whose refusal names the holders, except at a barrier.
             if self._is_barrier:
                 raise Held(f"the {view['right']} has not opened in time", code="held", hint="wait longer")
         elif view.get("fence") is not None and not may_wait:
+            # The claim was granted to a session that has expired here, and no time is left for another try.
             message = f"session {session.id} expired before the response to its claim arrived"
             raise Lost(message, code="lost", hint="try again, or increase `wait` or `ttl`")
         elif not self._may_replace_session(session, may_wait):
+            # The claim or its session has ended, and a new session is not an option.
             message = f"the claim of session {session.id} ended before it was granted"
             raise Lost(message, code="lost", maybe_applied=self._is_barrier)
 

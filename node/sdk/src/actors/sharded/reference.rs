@@ -7,6 +7,9 @@
 //! [`SPARE_MAX`] additional references for keys that already have one. Beyond that, it returns an existing reference,
 //! unless it has seen a reference for that key being stopped.
 //!
+//! `ShardedKind::reference` creates a `Reference`, whose `handle` adds each message to `outgoing`, the client's buffer
+//! for this actor type. `ReferenceTable` lists the references that are alive.
+//!
 //! # Invariants
 //!
 //! * A new reference forwards nothing before the earlier references for its key have forwarded the messages that they
@@ -93,7 +96,9 @@ impl ShardedKind {
         let (closed, owner) = (CancellationToken::new(), ActorLifecycle::current());
         let (kind, client, message) = (self.clone(), client.clone(), PhantomData);
         let reference = Reference { kind, key: key.clone(), number, closed: closed.clone(), owner, client, message };
-        // ractor refuses to start an actor that is draining already, so the start must not wait for another task.
+        // The caller may drain the reference immediately, and ractor refuses to start an actor that is draining.
+        // So the start must be complete here. `now_or_never` polls it once, and `unconstrained` keeps Tokio from making
+        // it yield.
         let start = tokio::task::unconstrained(ActorRuntime::spawn(None, reference, earlier));
         let started =
             start.now_or_never().ok_or_else(|| Error::Invalid("ractor did not start the reference".into()))?;
@@ -157,7 +162,9 @@ impl ReferenceMailbox {
     fn forwarded(&self) -> BoxFuture<'static, ()> {
         match (self.mark)(&self.actor) {
             Ok(marker) => marker.map(drop).boxed(),
+            // The reference is draining or has ended, so its messages are forwarded when it closes.
             Err(Unmarked::Closed) => self.closed.clone().cancelled_owned().boxed(),
+            // No marker can be sent with this message type, so there is nothing to wait for.
             Err(Unmarked::Unsupported) => async {}.boxed(),
         }
     }
@@ -178,6 +185,7 @@ impl<M: Message> Reference<M> {
         if !self.kind.outgoing.has_room(&self.key, depth) {
             return Err(Error::ActorUnavailable { waited: Duration::ZERO });
         }
+        // Encode the message, with version 0 of the actor type. If it is a call, `port` receives the reply.
         let (body, port) = envelope::seal(message, 0, MESSAGE_MAX)?;
         self.kind.outgoing.cast(&self.key, body, port, depth)
     }

@@ -1,21 +1,28 @@
 //! The files of a node: its outputs, the copies of other nodes' outputs, and the logs of failed attempts.
 //!
-//! `OutputStore` is the local disk of one node. It is not the optional output store, which is a shared directory or a
-//! bucket.
+//! Suppose that a command prints more than fits into its result. Its node writes the output to a file, and sends that
+//! file in parts to another node, so that it survives the loss of the first one. On both nodes, the file is in the
+//! `OutputStore`. That is the local disk of one node, and not the optional shared directory or bucket of the same name.
 //!
-//! An `Intent` says why a node sends a file. `Pair` is the usual case: the sender keeps the file, and this node holds a
-//! second copy. With `Leave`, the sender is leaving the cluster, so the limits are more generous. Files that this node
-//! writes for itself get the limits of `Pair`.
+//! | method | writes | into `OutputDir` |
+//! |---|---|---|
+//! | `create` | an output of this node | `Own` |
+//! | `keep_log` | the end of the log of a failed attempt | `FailedLogs` |
+//! | `receive` | a file that another node sends | `Copies`, or `FailedLogs` for a log |
+//! | `cache` | a file that this node has fetched for itself | `Spare` |
 //!
-//! `Worth` ranks files for eviction: `spare::make_room` evicts the files up to a given worth. The *headroom* is the
-//! space that outputs leave free for the task history and the growth of the replicated log. A *draft* is a temporary
-//! file that gets its name when it is complete.
+//! The last three write a *draft*, a temporary file that gets its name when it is complete. A copy keeps the `age` of
+//! its original, which is the time since that was written.
 //!
-//! Files are written by four methods: `create` for an output of this node, `keep_log` for the log of a failed attempt,
-//! `receive` for a file from another node, and `cache` for a file that this node has fetched for itself. The last two
-//! share `write_part`. Two separate checks can refuse a file: `check_space` looks at the free space of the disk, and
-//! `admit` at the size limit of the directory for copies or logs. The `age` of a file is the time since it was first
-//! written, which a copy keeps.
+//! # Disk space
+//!
+//! Two checks can refuse a file: `check_space` looks at the free space of the disk, and `admit` at the size limit of
+//! the directory for copies or logs. Outputs leave a *headroom* free for the task history and the replicated log. To
+//! get space, `spare::make_room` evicts files up to a given `Worth`. Outputs that are spare, for example because their
+//! client has received them, go first (`SpareOutput`), and then task logs (`TaskLog`).
+//!
+//! Both checks depend on the sender's `Intent`. With `Pair`, the usual case, the sender keeps the file. With `Leave`,
+//! it is leaving the cluster, so the limits are more generous. A node's files for itself get the limits of `Pair`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -258,7 +265,10 @@ impl OutputStore {
             return Err(invalid(file.id, "is longer than any output"));
         }
         let (requested_at, mut incoming) = (Instant::now(), self.incoming.lock());
+        // Transfers pause after a sync. This sleeps, or fails with `WouldBlock` if the pause is too long.
         incoming.wait_for_throttle(requested_at)?;
+
+        // The first part begins a transfer with a new draft. The free space is checked for every part.
         let draft = (offset == 0).then(|| self.dirs.draft(dir)).transpose()?;
         self.check_space(file, offset, intent).inspect_err(|_| incoming.abort(from, file.id))?;
         if let Some(draft) = draft {
@@ -267,6 +277,8 @@ impl OutputStore {
             }
             incoming.begin(from, file.id, draft)?;
         }
+
+        // `append` returns the draft after the last part. The file then gets its age and its name.
         let Some(draft) = incoming.append(from, file, offset, part)? else { return Ok(false) };
         draft.as_file().set_modified(SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))?;
         match draft.persist_noclobber(self.dirs.path(dir, file.id)?).map_err(io::Error::from) {
@@ -294,6 +306,8 @@ impl OutputStore {
         let disk_size = spare::disk_size(&self.dirs.root()?).unwrap_or(u64::MAX);
         if file.id.kind == FileKind::Log {
             let mut logs = self.logs.lock();
+            // `add` makes space by deleting the oldest logs. A log as old as those is refused, because two full nodes
+            // would otherwise send it back and forth.
             require_space(intent == Intent::Leave || !logs.is_too_old(age))?;
             logs.add(&self.dirs, file.bytes, FAILED_LOGS_MAX.min(disk_size / 10));
         } else {

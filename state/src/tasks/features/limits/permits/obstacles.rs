@@ -1,8 +1,14 @@
-//! Describes what a task in the lines of limits waits for, as edges of the wait-for graph in which `deadlocks` searches
-//! for cycles.
+//! Tells the search for deadlocks what a task is waiting for, if it waits for limits or for a key.
 //!
-//! A *line* is the queue of the tasks that wait for one limit, and a *key* is a `one_per` key, which only one task has
-//! at a time.
+//! Suppose that a parent holds the only permit of the limit `api`, and waits for a child that needs `api`, too. The
+//! module `deadlocks` finds this cycle in a wait-for graph, whose vertices are tasks, limits and keys. It calls
+//! `obstacles` for the edges that leave the child, and gets `Vertex::Limit("api")`.
+//!
+//! A task can wait for three kinds of things:
+//!
+//! * its `one_per` *key*, which only one task has at a time;
+//! * a permit of each of its limits, which are in its field `names`;
+//! * the task at the *head* of a limit's *line*, which is the queue of the tasks that wait for that limit.
 
 use super::keys::first_of_key;
 use super::lines::first;
@@ -15,14 +21,18 @@ impl Permits {
     /// Returns the things that may keep a task in line: its key, its limits, and the first tasks of their lines.
     pub(in crate::tasks) fn obstacles(&self, id: TaskId) -> Vec<Vertex<'_>> {
         let Some(task) = self.tasks.get(&id).filter(|task| task.stage.is_waiting()) else { return Vec::new() };
+        // The key is an obstacle only if it is the turn of another task.
         let key = task.one_per.as_deref().filter(|key| self.turn_of_key(key) != Some(id));
         let blocking_heads = task.names.iter().filter_map(|name| {
+            // The head of the line matters only if it is ahead of this task.
             let head = first(&self.lines, name).filter(|head| *head < task.position(id))?;
             if self.version < Version::V9 {
+                // Before cluster version 9, the head blocks all tasks behind it.
                 return Some(Vertex::Task(head.task));
             }
-            // From version 9 on, a first task that cannot start leaves the line. It blocks this task only if it is
-            // collecting the permits of several limits and has claimed this one (see `several`).
+            // From version 9 on, a head that cannot start leaves the line. The exception is a *collector*, which stays
+            // to gather the permits of several limits. If it has claimed this limit, the limit keeps one permit for it,
+            // which this task cannot get.
             let has_claimed = self.is_collector(head) && self.claims.get(name) == Some(&head.task);
             has_claimed.then_some(Vertex::Claimed(name, head.task))
         });
@@ -36,9 +46,11 @@ impl Permits {
 
     /// Returns the task that has a key, or else the one that gets it next.
     pub(in crate::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
+        // `busy` has the keys that are in use, and `keyed` has the tasks that wait for each key, in their order.
         self.busy.get(key).copied().or_else(|| {
             let (_, next) = first_of_key(&self.keyed, &key.into())?;
-            // The run of a schedule may have reserved the key. It then comes before the first waiting task.
+            // A run of a schedule reserves the schedule's key once it has reached a step, which gives it the rank
+            // `Begun`. It then comes before the first waiting task, even though it is not using the key.
             let reserving_run = self.reserved_by(&self.tasks[&next]).filter(|id| self.tasks[id].rank == KeyRank::Begun);
             Some(reserving_run.unwrap_or(next))
         })
