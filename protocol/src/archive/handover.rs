@@ -1,8 +1,11 @@
 //! The hand-over of the archive by a node that no longer holds the log.
 //!
-//! The voters have reported that they have all files (A2 in `docs/internals/rules.md`), but a disk may have damaged one
-//! since it was last read. The former voter may then have the only intact copy. So it offers each file to the master,
-//! which reads its own copy, repairs it if necessary, and confirms that it does not need the offered one.
+//! Suppose that a voter is demoted, and so no longer needs its archive files. The remaining voters have reported that
+//! they have all files (A2 in `docs/internals/rules.md`), but a disk may have damaged one since it was last read. The
+//! former voter may then have the only intact copy. So it offers each file to the master, which reads its own copy,
+//! repairs it if necessary, and confirms that it does not need the offered one.
+//!
+//! `offer` offers one file at a time, `on_confirmed` records the response, and `delete` removes the confirmed files.
 //!
 //! # Invariants
 //!
@@ -44,9 +47,12 @@ impl Handover {
         copies: &LocalCopies<impl ArchiveDisk>,
         effects: &mut Effects,
     ) -> Nanos {
+        // Returns the first unconfirmed file whose bundle has at least this number.
         let unconfirmed = |first| copies.files_from(first).find(|file| !self.confirmed.contains(&file.bundle));
         // After the last file, the next pass begins with the first unconfirmed one.
-        let Some((file, master)) = unconfirmed(self.next_bundle).or_else(|| unconfirmed(0)).zip(master) else {
+        let next_file = unconfirmed(self.next_bundle).or_else(|| unconfirmed(0));
+        let (Some(file), Some(master)) = (next_file, master) else {
+            // No offer can be made. If files are left, the next step deletes them when the grace period ends.
             return if now < self.delete_from && !copies.is_empty() { self.delete_from } else { Nanos::NEVER };
         };
         if now >= self.offer_at {
@@ -72,6 +78,7 @@ impl Handover {
         if now < self.delete_from {
             Ok(())
         } else if master.is_none() || is_on(Bug::DeletesUnconfirmedFiles) {
+            // `None` stands for no catalog of bundles to keep, so every file is needless.
             copies.remove_needless(None)
         } else {
             copies.remove_bundles(std::mem::take(&mut self.confirmed))

@@ -1,6 +1,10 @@
-//! Bootstrap, the creation of a cluster, which the identifiers call *founding*. One node, the founder, needs a durable
-//! promise from every address of the join list, and then proposes one *genesis*: the cluster's identity and its initial
-//! voters. Competing founders are ordered by *ballots*, as in Paxos.
+//! Bootstrap, the creation of a cluster, which the identifiers call *founding*.
+//!
+//! Suppose that three empty nodes start with the same join list. They must agree on exactly one *genesis*, the
+//! cluster's identity and its initial voters, even if a node crashes or is replaced meanwhile. Raft cannot decide that,
+//! because it needs the voters first. So one node, the *founder*, runs a round like the one of Paxos. Its proposal has
+//! a number, the *ballot*, which orders competing founders. A *promise* here is Paxos's promise about ballots, and is
+//! unrelated to the leader's lease.
 //!
 //! 1. The node at the first address of the list is the founder. It chooses a ballot and makes it durable.
 //! 2. It asks **every** address for a durable promise to accept no genesis with a smaller ballot.
@@ -165,6 +169,7 @@ impl Founding {
         if now < self.deadline {
             return;
         }
+        // Pass on a genesis if there is one. Otherwise create a cluster alone, or wait for the founder.
         if self.genesis_to_spread().is_some() {
             self.spread_genesis(now, leads, effects);
         } else if self.config.list.is_empty() && !self.exists {
@@ -172,8 +177,10 @@ impl Founding {
         } else if !self.is_founder() {
             self.compare_lists(now, effects);
         }
-        // A genesis that another node has refused needs a higher ballot, unless a majority has elected this node by it.
-        let needs_ballot = self.genesis.is_none() || self.is_outbid && !leads;
+
+        // The founder asks for promises while it has no genesis. It also needs a higher ballot for a genesis that
+        // another node has refused, unless a majority has already elected it under that genesis.
+        let needs_ballot = self.genesis.is_none() || (self.is_outbid && !leads);
         if self.is_founder() && self.proposal.is_none() && needs_ballot {
             self.deadline = now + self.config.retry;
             self.bid_again(now, effects);
@@ -338,6 +345,7 @@ impl Founding {
     /// this node. This node passes on exactly that genesis.
     fn on_member(&mut self, now: Nanos, from: NodeId, genesis: Genesis, effects: &mut Vec<Effect>) {
         match &self.genesis {
+            // A node that has accepted the same genesis counts like one that has promised.
             Some(accepted) if accepted.cluster == genesis.cluster => return self.on_promise(now, from, effects),
             Some(_) => return,
             None if mutants::is_on(Bug::FoundsBesideMember) => return self.on_promise(now, from, effects),
@@ -400,6 +408,7 @@ impl Founding {
     /// the offer comes from an elected leader.
     fn on_genesis(&mut self, from: NodeId, genesis: Genesis, is_established: bool, effects: &mut Vec<Effect>) {
         if self.genesis.is_none() {
+            // A leader's genesis is always accepted. A founder's genesis must name this node, and respect its promise.
             let is_initial_voter = genesis.voters.contains(&self.config.node);
             let meets_promise = genesis.ballot >= self.promised || mutants::is_on(Bug::AcceptsBelowPromise);
             let accepts = is_established || is_initial_voter && meets_promise;
@@ -548,8 +557,9 @@ impl Founding {
     fn spread_genesis(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
         let Some(genesis) = self.genesis_to_spread() else { return };
         let mut has_unconfirmed_voter = false;
-        let is_initial_voter = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
-        let voters = genesis.voters.iter().filter(|_| is_initial_voter || leads);
+        // A node that has only joined the cluster sends nothing, unless it is the leader.
+        let is_founder_or_initial_voter = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
+        let voters = genesis.voters.iter().filter(|_| is_founder_or_initial_voter || leads);
         for &node in voters.filter(|node| !self.confirmed.contains(node)) {
             has_unconfirmed_voter = true;
             let message = if leads { Message::Established(genesis.clone()) } else { Message::Genesis(genesis.clone()) };
@@ -561,7 +571,7 @@ impl Founding {
         }
     }
 
-    /// Sends the genesis to the next linked nodes that are no initial voters.
+    /// Sends the genesis to the guests whose next offer is due. The initial voters get it from `spread_genesis`.
     fn offer_to_guests(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let Some(genesis) = self.genesis_to_spread().cloned() else { return };
         genesis.voters.iter().for_each(|&voter| self.guests.remove(voter));

@@ -1,13 +1,19 @@
 //! Adds messages to the mailboxes of durable actors and singletons, removes them, and fires the timers that send
 //! messages.
 //!
-//! A message in a mailbox is called a *letter*, and its *place* is its sort key there. The *stamp* of a mailbox is the
-//! revision at which its first letters became ready to run. A host repeats the stamp when it reports its turns, so the
-//! state can recognise an outdated report.
+//! Suppose that a client calls an actor. `append` puts the message into the actor's mailbox, where it is called a
+//! *letter*. The actor's host runs the first letters, and reports the results. `complete` then removes these letters
+//! and stores their replies, or `fail_first` schedules a retry. `expire_one` ends that delay, and fires timers.
+//!
+//! The *stamp* of a mailbox is the revision at which its first letters became ready to run. A host repeats the stamp
+//! in its report, so the state can recognise an outdated report.
+//!
+//! The *place* of a letter is its sort key in the mailbox. It equals the letter's id, except that a replayed letter
+//! keeps its id and gets a new place. A *note* holds further facts about a letter, such as its origin. Notes exist from
+//! cluster version 8 on (`has_notes`).
 //!
 //! A `Step` is the context of the command that is being applied: it has the time, allocates revisions (`grant`), and
-//! collects the changes that are announced. A *note* holds further facts about a letter, such as its origin (see
-//! `notes`).
+//! collects the changes that are announced.
 //!
 //! # Invariants
 //!
@@ -79,6 +85,7 @@ impl Actors {
             let letter = self.take_letter(actor, place).expect("found above");
             self.store_reply(actor, id, letter, content, step);
         }
+        // Another letter is first now, so `Mailbox::new` resets the counts of failures. An empty mailbox is removed.
         let phase = if len > 0 { stamp(actor, step) } else { phase };
         self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
         // The answers are delivered last, because the actor may have called itself.
@@ -102,6 +109,7 @@ impl Actors {
         let NewMessage { body, is_call, once, keep } = message;
         if (is_call || once.is_some()) && !is_on(Bug::ForgetsActorReplies) {
             if once.is_some() {
+                // Remember which method was called, so that the key cannot be reused for another method.
                 self.keep_method(id, &body);
             }
             self.add_reply(id, Reply { actor: actor.clone(), once, content, until: step.time + keep });
@@ -124,6 +132,7 @@ impl Actors {
             return self.give_up_first(actor, failure, step);
         };
         if self.has_notes {
+            // Record the reason if the cluster has refused the turn, and otherwise clear an earlier reason.
             let refusal = if let ActorFailure::Refused(why) = failure.shortened() { Some(why) } else { None };
             self.notes.set_refusal(place, refusal);
         }
@@ -180,6 +189,9 @@ impl Actors {
 }
 
 impl Mailbox {
+    /// Returns a mailbox without letters or failures. `takeovers` counts the hosts that have taken over the first
+    /// letter from an earlier host. The letters up to `singly_through` are delivered one by one, because one of them
+    /// has made a whole batch fail.
     fn new(phase: MailboxPhase) -> Self {
         Self { len: 0, phase, failures: 0, takeovers: Default::default(), singly_through: MessageId(0) }
     }

@@ -4,9 +4,14 @@
 //! message. That report must change nothing. So each report names the fencing token of the host's grant, and the
 //! *stamp* of the mailbox, which changes whenever its first message or the actor's state may have changed.
 //!
-//! A *grant* is a host's hold on a shard. A *holdover* lets a host finish a running turn after it has released the
-//! shard; see the module `holdovers`. A *letter* is a message in a mailbox. A singleton's host removes calls from the
-//! mailbox before it passes them on, and their replies are then *owed*.
+//! `judge_report` first checks the sender with `admit_report`, and then applies the report's `HostWork`:
+//!
+//! * `Turns` and `TurnsUnder` carry the results of the first messages (*letters*) of a durable actor's mailbox.
+//! * `Begin` announces that the host is about to run messages that an earlier host may have crashed on.
+//! * `Release` gives up the host's grant of a shard. Each turn that is still running becomes a *holdover*, which the
+//!   host may report later.
+//! * `Take` removes messages from a singleton's mailbox before the host passes them on. The replies to these calls are
+//!   stored as *owed* until a `Reply` report brings them.
 //!
 //! # Invariants
 //!
@@ -40,14 +45,14 @@ impl State {
             |mailbox: &Mailbox| mailbox.phase == MailboxPhase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
         // `None` if the mailbox has changed since the host read it. Only releases and replies count then.
         let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
-        let (room, quota, names_quota) = (self.room_for_hosts(kind), self.quota, self.version >= Version::V11);
+        // `room` is the part of the quota that the hosts of this actor type may still use.
+        let (room, quota, names_actual_quota) = (self.room_for_hosts(kind), self.quota, self.version >= Version::V11);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match (kind.purpose, &report.work, mailbox) {
             (SetPurpose::Actors, HostWork::Release(running), _) => {
                 let host = Holdover { session, fence, stamp: report.stamp, version, since: self.time };
                 self.release_shard(actor, host, running, changes)
             }
-            // The host is about to run messages that an earlier host may have run, and may have crashed on.
             (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => {
                 self.actors.count_takeover(actor, mailbox, fence, step)
             }
@@ -60,13 +65,15 @@ impl State {
                 true
             }
             (SetPurpose::Singleton, HostWork::Reply(id, result), _) => {
+                // `done` wraps a result as a stored reply. If the value does not fit, a failure is stored instead.
                 let len = value_of(result).map_or(0, Bytes::len);
                 let fits = check_size(len, MAX_ACTOR_VALUE).and_then(|()| check_room(len as u64, room.bytes));
                 let content = match fits {
                     Ok(()) => done(result),
                     Err(why) => {
-                        // The failure is stored, and names the default quota before version 11.
-                        let why = if names_quota { quota.named_in(room.explain_in_words(why)) } else { why };
+                        // From cluster version 11 on, the message names the full prefix or the cluster's actual quota.
+                        // It is part of the state, so older versions must keep naming the default quota.
+                        let why = if names_actual_quota { quota.named_in(room.explain_in_words(why)) } else { why };
                         done(&Err(ActorFailure::Refused(why.to_string())))
                     }
                 };
@@ -97,7 +104,8 @@ impl State {
             return None;
         }
         self.actors.holdovers.take(actor);
-        // An operator may have removed the actor during the turn, and new messages may wait.
+        // An operator may have removed the actor during the turn, which makes the report outdated. Messages that have
+        // arrived since then get a new stamp, which wakes the present host.
         if self.actors.mailboxes.get(actor)?.phase != MailboxPhase::Ready(holdover.stamp) {
             self.actors.renew_stamp(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
             return None;

@@ -8,6 +8,8 @@
 //! The methods `on_news` and `on_ensemble` receive the changes, and send their events through `fire`. Watches are set
 //! by `watch_after`, `add_watch` and `restore_watches`. To *hang up* is to close a client's connection. A *reserved*
 //! key belongs to `/zookeeper`, which the gateway provides itself.
+//!
+//! An event is first buffered in its connection. Adding the connection to `touched` makes the next `flush` send it.
 
 use std::fmt::Write as _;
 
@@ -24,6 +26,7 @@ use crate::znodes::{CONFIG, is_reserved, key_of, path_of};
 impl Gateway {
     /// Takes over a newer copy of the tree, and sends the events for its changes before any reply can show them.
     pub(super) fn on_news(&mut self, news: TreeNews) {
+        // The copy is guaranteed to be current until this time. News without a tree only updates that guarantee.
         self.current_until = news.current_until;
         let Some(tree) = news.tree else { return };
         self.znodes.tree = tree;
@@ -38,6 +41,8 @@ impl Gateway {
                 TreeChange::Path { key, event, access } => self.on_path_changed(&key, event, &access),
                 TreeChange::ReadPoint { connection, tree } => self.on_read_point(connection, *tree),
                 TreeChange::Disconnected(session) => {
+                    // The session has ended, or was resumed over another connection. A client that has asked to end it
+                    // must still get its reply.
                     let Some(&id) = self.sessions.get(&session) else { continue };
                     if !self.connections.get(&id).is_some_and(is_closing) {
                         self.hang_up(id, None);
@@ -45,6 +50,7 @@ impl Gateway {
                 }
             }
         }
+        // Continue the connections whose requests have waited for a newer copy.
         self.wake_waiting();
     }
 
@@ -92,6 +98,7 @@ impl Gateway {
         }
     }
 
+    /// Handles `addWatch`, which sets a watch that stays after it has fired. `mode` is ZooKeeper's number for its type.
     pub(super) fn add_watch(&mut self, id: ConnectionId, path: &str, mode: i32) -> Result<Reply, Code> {
         let kinds = match mode {
             0 => WatchKinds::PERSISTENT,
@@ -160,12 +167,16 @@ impl Gateway {
     fn on_read_point(&mut self, current: state::Connection, tree: Tree) {
         let Some(&id) = self.sessions.get(&current.session) else { return };
         let Some(connection) = self.connections.get_mut(&id) else { return };
+        // Ignore a read point of an earlier connection of the same session.
         if connection.session.as_ref().is_none_or(|session| session.current != Some(current)) {
             return;
         }
+
+        // These are the znodes as they were at the read point.
         let znodes = self.znodes.with(tree);
         // `reach` records the tree for the reads at this point, and returns the ones that set a watch.
         let watching_reads = connection.batch.reach(znodes.clone());
+        // Only the success or the error of a read decides if its watch is set, so an empty reply is enough.
         let access = |read: &Request| znodes.check(watched_path(read).unwrap_or_default(), &connection.caller);
         let results: Vec<_> = watching_reads.iter().map(access).collect();
         for (read, result) in watching_reads.iter().zip(results) {
@@ -174,6 +185,7 @@ impl Gateway {
         self.touched.insert(id);
     }
 
+    /// Sends the event for a changed znode. A creation or a deletion also changes the children of its parent.
     fn on_path_changed(&mut self, key: &str, event: PathEvent, access: &AccessList) {
         let kind = match event {
             PathEvent::Created => EventKind::Created,

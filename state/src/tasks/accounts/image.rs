@@ -1,5 +1,11 @@
-//! Writes the tasks to a snapshot image and restores them: first their records, and then the rows of the features, such
-//! as plans and jobs.
+//! Writes the tasks to a snapshot image, and restores them from one.
+//!
+//! An image is a sequence of `Item`s. The records of all tasks come first. They are followed by the *rows* of the
+//! features: the data that plans, jobs, limits and so on keep in their own tables. A row refers to its task, so the
+//! task must be restored before it.
+//!
+//! `into_entries` writes both parts. An `ImageEntry` is an `Item`, or a *packed* task, which is kept encoded in memory
+//! and is copied to the image as it is. A reader calls `restore` for each task, and `restore_row` for each row.
 
 use std::sync::Arc;
 
@@ -47,8 +53,8 @@ impl Tasks {
         let id = record.id();
         let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
         let has_bad_id = id > self.records.last_id() || self.records.contains_key(&id);
-        // An image in which a task follows a plan is invalid. Plans must come after all tasks, because their effect
-        // depends on which tasks have ended.
+        // All tasks must precede the first plan in the image, because the effect of a plan depends on which tasks have
+        // ended. `enter` adds the record and its index entries, and fails if its idempotency key is taken.
         !has_long_key && !has_bad_id && self.plans.is_empty() && self.enter(record)
     }
 
@@ -62,6 +68,7 @@ impl Tasks {
             Item::Plan(task, conditions, after) => self.restore_plan(task, conditions, &after),
             Item::Date(ahead_ms) => self.restore_date(ahead_ms),
             Item::Undoing(task, undoing) => self.restore_undoing(task, undoing),
+            // This form of an undo task has no options.
             Item::Undo(task, number, spec) => self.restore_undo(task, number, TaskDefinition::verbatim(spec).into()),
             Item::UndoRecord(task, number, undo) => self.restore_undo(task, number, undo),
             Item::Limit(name, limit, window) => self.restore_limit(&name, limit, window),

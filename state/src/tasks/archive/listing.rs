@@ -5,7 +5,7 @@
 //! even if later tasks are in memory. So no page skips an archived task.
 //!
 //! The archive's index stores *runs* of consecutive ids that have the same stage and are in the same bundle, so a
-//! search can skip a whole run without reading its file.
+//! search can skip a whole run without reading its file. The stage and the bundle are in the run's `place`.
 //!
 //! The `ArchiveReader` holds that copy of the state. It has a *budget* that limits how much it reads for one page:
 //! `has_read_enough` checks it, and `renew_budget` starts it afresh. The `Catalog` describes the archive's bundles, and
@@ -49,9 +49,11 @@ impl ArchiveListing {
     /// Returns true if a page that was built from memory may lack archived tasks.
     pub(super) fn needs_archive(&self, catalog: &Catalog, from_memory: &Answer) -> bool {
         let TaskSearch { filter, job, held, parent, .. } = &self.search;
+        // The tasks of a job and the held tasks are listed from memory only.
         if self.limit == 0 || job.is_some() || *held || matches!(from_memory, Answer::Refused(_)) {
             return false;
         }
+        // A search for children needs the archive only if the parent is archived.
         if let Some(parent) = parent {
             return catalog.bundle_of(*parent).is_some();
         }
@@ -62,8 +64,8 @@ impl ArchiveListing {
             Answer::Found { next, .. } => *next,
             _ => None,
         };
-        (filter.stages.is_empty() || filter.stages.iter().any(has_stage))
-            && catalog.index.runs(id_range(self.range, end)).next().is_some()
+        let has_wanted_stage = filter.stages.is_empty() || filter.stages.iter().any(has_stage);
+        has_wanted_stage && catalog.index.runs(id_range(self.range, end)).next().is_some()
     }
 
     /// Runs the query. For a query without a cursor, it reads on until it has found a task or has reached the end of
@@ -86,11 +88,14 @@ impl ArchiveListing {
     fn page(&self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         let Self { search, range, limit, .. } = self;
         let Some(parent) = search.parent else {
+            // Load the candidates from the index, and run the ordinary search on the copy.
             let catalog = reader.state.catalog().clone();
             let runs = catalog.index.runs(id_range(*range, None)).filter(|run| self.may_match_run(&catalog, run));
             let last_visited = self.load(reader, runs.flat_map(Run::ids))?;
             return Ok(self.truncate_after(reader.state.tasks.find(search, *range, *limit), last_visited));
         };
+
+        // Loading the parent fills `reader.children`. The children then get a whole budget of their own.
         reader.load(parent, |_| true)?;
         reader.renew_budget();
         let wanted = id_range(*range, None);
@@ -142,11 +147,13 @@ impl ArchiveListing {
         // (`follows_work`).
         let is_listed =
             |bundle: &super::Bundle| bundle.is_guaranteed || !place.stage.is_dead() || self.search.follows_work();
+        // `may_meet` compares the search with a summary of the bundle, such as its task types and its latest end time.
         (stages.is_empty() || stages.contains(&place.stage))
             && catalog.bundle(place.bundle).is_some_and(|bundle| is_listed(bundle) && bundle.may_meet(&self.search))
     }
 
-    /// Returns true if a task's record matches the search.
+    /// Returns true if a task's record matches the search. `roots` asks for tasks without a parent, and `is_of_work`
+    /// checks the conditions on the idempotency key and on the tasks that have caused this one.
     fn matches_record(&self, record: &Record) -> bool {
         let TaskSearch { filter, prefix, schedule, roots, .. } = &self.search;
         filter.accepts(record.submitted(), &record.spec().kind)

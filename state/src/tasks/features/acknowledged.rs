@@ -7,6 +7,9 @@
 //! The idempotency key of an evicted record stays for a while, as a **spent key**. A duplicate of the submission may
 //! still be in flight, for example at a frozen node, and must not record the task again.
 //!
+//! `Tasks::acknowledge` puts tasks into the eviction order, and `next_acknowledged` picks the next record to evict.
+//! `spend_key` keeps the key of that record, until `forget_spent_key` frees it.
+//!
 //! A record is *pinned* while another task depends on it. A pinned record is not evicted, even if it is acknowledged.
 //!
 //! # Invariants
@@ -109,7 +112,7 @@ impl Acknowledged {
 
 impl Tasks {
     /// Acknowledges the tasks in the list that have finished and stopped. Answers with the number of new
-    /// acknowledgements.
+    /// acknowledgements. `pressure` says how full the cluster is, which decides if an archived task's key ends early.
     pub(crate) fn acknowledge(&mut self, tasks: &[TaskId], pressure: Pressure) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let new = tasks.iter().filter(|&&id| self.add_acknowledged(id) || self.acknowledge_archived(id, pressure));
@@ -120,6 +123,7 @@ impl Tasks {
     /// cluster version 8, a record may be needed as the only sign that a dead task was replayed (see `replay_marks`).
     pub(in crate::tasks) fn add_acknowledged(&mut self, id: TaskId) -> bool {
         let Some(stage) = self.stage(id).filter(|stage| stage.is_final()) else { return false };
+        // `Removal::Drop` is prevented while an attempt is stopping, or while the task is closing or belongs to a job.
         if !self.may_remove(id, Removal::Drop) || self.marks_replay(id) {
             return false;
         }
@@ -141,8 +145,8 @@ impl Tasks {
         }
     }
 
-    /// Records whether an acknowledged task can be evicted. If so, it counts against the quota of its prefix only
-    /// while it waits for the archive.
+    /// Records whether an acknowledged task can be evicted. An evictable record counts against the quota of its prefix
+    /// only while it waits for the archive. Its *attachments*, such as steps and checkpoints, stop counting.
     fn set_evictable(&mut self, id: TaskId, is_evictable: bool) {
         self.records.set_evictable(id, is_evictable);
         if is_evictable {
@@ -167,6 +171,7 @@ impl Tasks {
         self.acknowledged.bytes += weight(&key);
         self.acknowledged.digest.add(fingerprint(Tag::SpentKey, &(id, &key, end)));
         self.acknowledged.spent.insert((end, id), key.clone());
+        // The index of idempotency keys keeps pointing to the task, although its record is gone.
         self.records.take_key(key, id);
         true
     }
@@ -197,6 +202,7 @@ impl Tasks {
     }
 }
 
+/// Returns the memory that a spent key takes, in bytes.
 fn weight(key: &str) -> u64 {
     SPENT_BYTES + key.len() as u64
 }

@@ -1,30 +1,34 @@
 """The open operations of an attempt: its steps, waits and children, of which any number may run concurrently.
 
-Suppose that a function gathers ``step_async("mail", …)`` and a sleep of one day. Each call is an :class:`Operation`.
-The sleep is *parked*, because its stored step is not ready. The mail is *active*, like every operation that is not
-parked. ``Operations`` is the state that all operations of the attempt share. ``workflow.py`` opens an ``Operation``
-around each call, and ``sequencer.py`` decides which one continues.
+Suppose that a function gathers ``step_async("mail", …)`` and a sleep of one day. ``workflow.py`` wraps each of the two
+calls in an :class:`Operation`, and ``Operations`` is the state that they share. The sleep is *parked*, because its
+stored step is not ready. The mail is *active*, like every open operation that is not parked.
 
-An operation returns a stored outcome, or raises a stored failure. Any other exception that leaves it, such as a
-suspension, becomes the *ending* of the attempt. These rules apply:
+The function runs from its beginning in every attempt, and must take the same path each time. So the cluster *numbers*
+the outcomes of steps in the order in which they end, and the sequencer (``sequencer.py``) passes them to the function
+in that order. Read ``Operation`` first. An ``async`` operation goes through these stages:
+
+1. ``__aenter__`` reserves its name and makes it active.
+2. If it has no stored outcome, it waits at a *gate* (``pass_gate``) until the stored outcomes have been returned.
+3. It runs its code and stores the result (``change``), or it waits for the cluster (``park``).
+4. ``__aexit__`` waits for its *turn*, which comes when the outcomes with lower numbers have been returned. It then
+   returns its value, or raises its stored failure.
+
+Any other exception goes to ``_leave``, and becomes the *ending*: the exception that the worker reports for the attempt.
+The usual ending is ``Suspended``, with which the task gives up its worker until a step is ready. A ``Suspended`` that
+has a reason in place of a step name is a *pause*: the task stops because its code cannot continue. These rules apply:
 
 * The first ending is reported, whatever the function does. No operation begins after it.
 * Only an ending that a cancellation has caused is replaced by an error of the function, because a
-  ``TaskGroup`` cancels its other branches when one of them fails.
-* An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that
-  sibling.
-* The function may cancel an operation in reaction to an outcome, because the sequencer repeats that in each attempt.
-  After any other cancellation, such as a timeout of asyncio, the function must not continue, because the next attempt
-  could take another path. The same applies if the cluster has not numbered that outcome.
+  ``TaskGroup`` cancels its other branches when one of them fails. A *branch* is an asyncio task of the function.
+* An ``async`` operation raises an ending only when no other operation is active, because a ``TaskGroup`` would cancel
+  that operation.
 
-The cluster *numbers* the outcomes of steps in the order in which they end. To repeat that order, an ``async`` operation
-waits at a *gate* before it begins new work, and for its *turn* before it returns (see ``sequencer.py``).
-
-A *branch* is an asyncio task of the function. It is *left behind* if the function ends before it.
-
-A *race* is a wait for the first of several branches, as in ``asyncio.wait`` with ``FIRST_COMPLETED``. The operations
-that the function then cancels or leaves behind are its *losers*. A *pause* is a suspension that stops the task because
-its code cannot continue, for example after a change of that code.
+Cancellations need care, and ``_note_cancellation`` judges them. Suppose that the function waits for the faster of two
+steps, which is a *race*. It then cancels the slower step, the *loser*, or returns and *leaves it behind*. That is safe,
+because the next attempt gets the same winner first, and reacts in the same way. Such a cancellation is *in order*. But
+if a timeout of asyncio cancels a step, or if the cluster has not numbered the winner, the next attempt could take
+another path. The function must then not continue.
 """
 
 from __future__ import annotations
@@ -59,7 +63,9 @@ class Operations:
 
     def __init__(self, attempt: Attempt, store: Store, records: Records, end: Callable[[BaseException], None]) -> None:
         self.attempt = attempt
+        #: The attempt's private state. ``state.ending.error`` is the ending, or ``None`` while there is none.
         self.state = state_of(attempt)
+        #: The stored steps. ``records.orders`` has the number of each step that has ended.
         self.records = records
         self.end = end
         #: The names of the steps that this attempt has reached.
@@ -98,8 +104,10 @@ class Operations:
         self.interrupted_step: str | None = None
         #: The ending that the cancellation of an operation has caused.
         self.cancellation: BaseException | None = None
-        #: Two flags: the ``async`` function has ended, and it has ended with an error.
-        self.is_closed = self.has_failed = False
+        #: True once the ``async`` function has ended.
+        self.is_closed = False
+        #: True if it has ended with an error.
+        self.has_failed = False
         #: The time that the function gets to return after its ending. The worker then stops it.
         self.seconds_to_return = GRACE
         self._sequencers: dict[asyncio.AbstractEventLoop, Sequencer] = {}
@@ -216,7 +224,10 @@ class Operations:
         )
 
     def hold_if_cut_off(self, ending: BaseException | None) -> None:
-        """Make a pause wait for an operator if the cancelled code of a step would otherwise run again each minute."""
+        """Make a pause wait for an operator if the code of a step was cancelled.
+
+        Other paused tasks try again automatically, so the cancelled code would run again each minute.
+        """
         if self.interrupted_step and isinstance(ending, Suspended) and ending.pause and not ending.needs_resume:
             ending.needs_resume = True
             ending.pause += (
@@ -224,7 +235,7 @@ class Operations:
             )
 
     def note_race_losers(self, left: Iterable[Operation] = (), *, may_pause: bool = True) -> None:
-        """Note the operations that have lost to the last outcome, including the ``left`` ones.
+        """Note the operations that have lost to the last outcome. ``left`` are those that the function has left behind.
 
         They are stored before the next new work, so that later attempts keep the winner. If an earlier attempt saw
         another winner, a pause becomes the ending, unless ``may_pause`` is false.
@@ -286,32 +297,37 @@ class Operation:
         self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
         self._sequencer = operations.sequencer() if is_async else None
         self.name = name
-        #: The step whose end decides its turn. With ``None``, as for a handle, it returns ahead of all outcomes.
+        #: The step whose number decides its turn, normally its own. It is ``None`` if the operation has no outcome to
+        #: order, for example if it only starts a child. It then passes no gate, and returns ahead of all outcomes.
         self.ordered_by = None if returns_handle else name
         #: The kind of its step, once it has looked for the record.
         self.kind: str | None = None
         #: The names for which it waits, if it is a wait for signals.
         self.sources: Collection[str] = ()
-        #: The point of the attempt at which it began.
+        #: The last outcomes that the function had received when this operation began.
         self.progress = operations.progress
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
         #: The logical time (``Operations.changes``) at which it began.
         self.began = operations.changes + 1
+        #: Notified when it may continue after it was parked, at a gate or waiting for its turn.
         self.woken = Notifier()
         #: The error that the code of its step has raised.
         self.raised: Exception | None = None
         #: True if it returns a timeout or failed children. A replay repeats its step if the function then fails.
         self.has_timeout_or_failed_child = False
-        #: Three flags: it waits at a gate, it waits for its turn, and a change of its step is in flight.
-        self.is_at_gate = self.awaits_turn = self.is_sending = False
+        #: True while it waits at a gate, and while it waits for its turn. ``Operations.release`` clears both.
+        self.is_at_gate = self.awaits_turn = False
+        #: True while a request of ``change`` is in flight.
+        self.is_sending = False
         #: True if it was cancelled while the code of its step was running, so that the code may run again.
         self.was_code_interrupted = False
         #: True if the function has cancelled it as a reaction to an outcome.
         self.is_cancelled_in_order = False
-        #: Two flags: it was cancelled during a change and still awaits the response, and ``look_for_cancellation`` has
-        #: seen a cancellation.
-        self._is_finishing_request = self._was_cancelled = False
+        #: True if it was cancelled during ``change``, which still waits for the response.
+        self._is_finishing_request = False
+        #: True once ``look_for_cancellation`` has seen a cancellation.
+        self._was_cancelled = False
         #: The number of cancellation requests that its asyncio task had when it began.
         self._cancellations_before = _cancellation_count(self.task)
 
@@ -328,13 +344,16 @@ class Operation:
     @property
     def is_cancel_requested(self) -> bool:
         """True if the function has cancelled it, even if it has not noticed that yet."""
+        # `is_cancelled_at_rest` detects a task that was cancelled, and has not run since.
         return self.is_cancelling or is_cancelled_at_rest(self.task)
 
     async def __aenter__(self) -> Operation:
         try:
             self._enter()
             if self.is_async and self.ordered_by is None:
-                await asyncio.sleep(0)  # It passes no gate, and a loser may have been cancelled just now.
+                # The function may have cancelled a loser just now, which must notice that before the check below. Other
+                # operations yield to the event loop at their gate, but this one passes no gate.
+                await asyncio.sleep(0)
             self._operations.raise_if_race_is_unrepeatable()
         except BaseException as error:
             await self._leave(error)
@@ -346,6 +365,8 @@ class Operation:
         if error is not None and not isinstance(error, StepFailed):
             await self._leave(error)
             return
+
+        # Record a failure before the wait, because the operation may be cancelled before its turn.
         if error is not None:
             self._operations.allows_unawaited_coroutines = True
             self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
@@ -354,9 +375,12 @@ class Operation:
         except BaseException as interruption:
             await self._leave(interruption)
             raise
+
+        # The function receives the outcome now. Record the logical time, by which later cancellations are judged.
         self._operations.last_return = self._operations.changes
         if self.ordered_by is not None:
             self._operations.races.received.setdefault(self.ordered_by, self._operations.changes)
+        # A replay repeats the failed steps that were open together, so extend this step's period to the present.
         if error is not None:
             self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
         if error is not None or self.has_timeout_or_failed_child:
@@ -368,8 +392,10 @@ class Operation:
         return await in_thread(function, *args) if self.is_async else function(*args)
 
     async def change(self, function: Callable[..., Record], /, *args: Any) -> Record:
-        """Change the step, and keep its new record. A cancellation waits for the response, to keep the order."""
+        """Call ``function``, which changes the step in the cluster, and keep the record that it returns.
 
+        A cancellation waits for the response, so that the change is stored before anything that the function does next.
+        """
         if not self.is_async:
             return self._operations.records.note(function(*args))
         # A wait is stored before the code beside it, so that later attempts can tell that the two were concurrent.
@@ -408,7 +434,8 @@ class Operation:
         if self.is_async:
             self.is_at_gate = True
             await self._until_released()
-        # If the function has returned, the code of the steps that it has left behind still runs.
+        # A step with code runs even if the function has returned and left it behind. So such a step is checked only if
+        # the function has failed.
         if self._operations.has_failed or not self._has_code:
             self.raise_if_must_end()
 
@@ -429,10 +456,13 @@ class Operation:
             raise _LeftBehind
 
     def _is_left_behind(self) -> bool:
+        # `steps.root` is the asyncio task of the function itself.
         return self._operations.is_closed and self.task not in (None, self._state.steps.root)
 
     def _enter(self) -> None:
+        """Check that the operation may begin, and make it active."""
         if self._outer:
+            # The outer step keeps the mistake, and `unstored` says that its outcome cannot be stored.
             what = f"the step `{self.name}`" if self.name else "a restart"
             self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; steps cannot be nested")
             self._outer.mistake.unstored = self._outer.name
@@ -450,6 +480,7 @@ class Operation:
 
     async def _await_turn(self) -> None:
         """Wait until the sequencer lets the operation return its outcome."""
+        # If the step has not ended, there is no outcome to order.
         if (order := self._operations.records.orders.get(self.ordered_by or "")) is None:
             self.ordered_by = None
         if self.is_async:
@@ -482,12 +513,14 @@ class Operation:
             if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._operations.has_failed):
                 self._end(error)
         finally:
+            # The parked operations must raise the ending, too.
             if self._state.ending.error is not None:
                 self._operations.wake(*self._operations.parked)
             self._remove()
             if self.task and not self._outer and not isinstance(error, (asyncio.CancelledError, GeneratorExit)):
                 # The attempt reports the ending, so asyncio need not log it.
                 self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
+                # Delay the error until no operation is active, because a `TaskGroup` would cancel the active ones.
                 await self._operations.until_idle()
 
     def _remove(self) -> None:
@@ -501,7 +534,8 @@ class Operation:
         if isinstance(error, asyncio.CancelledError) and state.ending.error is None and not attempt.stopped.is_set():
             self._note_cancellation()
         elif error is not self.raised and isinstance(error, _WRONG_ARGUMENTS) and state.pauses_at_mistakes:
-            # The error is not from the step's code, so the function has called the operation with wrong arguments.
+            # The error is not from the step's code, so the function has called the operation with wrong arguments. As a
+            # `Mistake`, it pauses the task instead of failing it.
             mistake = Mistake(message_of(error))
             mistake.__cause__ = error
             self._operations.end(mistake)
@@ -509,6 +543,7 @@ class Operation:
             self._operations.end(error)
 
     def _note_if_cancelled_in_order(self) -> None:
+        # `is_reacting` is true while the function runs the code that follows an outcome, which every attempt repeats.
         if self._sequencer and not self._is_finishing_request:
             self.is_cancelled_in_order |= self._sequencer.is_reacting
 
@@ -524,13 +559,18 @@ class Operation:
             # Every attempt repeats this cancellation, so it is accepted.
             if self._sequencer:
                 self._sequencer.note_loser(self)
-                self._sequencer.is_reacting = True  # A `TaskGroup` raises its error only now.
+                # A `TaskGroup` raises its error only after its cancelled branches have ended. So the code that runs
+                # next still belongs to the reaction.
+                self._sequencer.is_reacting = True
         elif not self._has_code:
+            # Something other than an outcome has cancelled a wait, so the task pauses.
             why = f"a timeout or other work outside of steps has cancelled the wait `{self.name}`"
             self._end_by_cancellation(Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}"))
         elif may_have_lost:
+            # A step was cancelled after another outcome, but not as a direct reaction. The function must not continue.
             self._operations.loser = self.name
         else:
+            # No outcome explains the cancellation of this step, so the attempt fails.
             remedy = "for a time limit, use `with_options(timeout=…)`, or the `timeout` of a wait"
             self._end_by_cancellation(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
 
@@ -556,6 +596,7 @@ GRACE = 30.0
 SHORT_GRACE = 2.0
 
 _SUSPENSION_FIELDS = ("step", "pause", "also", "needs_resume", "restart")
+#: The errors that wrong arguments of an operation cause.
 _WRONG_ARGUMENTS = (TypeError, ValueError, OverflowError, *SLIPS)
 _RACE_ADVICE = (
     "the next attempt may see another order, so decide a race with `first`, and await all steps with `gather`"

@@ -9,17 +9,15 @@ Each attempt passes all earlier steps again. A function that starts another chil
 quadratic time if it were suspended for each child. So an attempt with many steps *lingers*: it stays on its worker for
 a while and polls its children, before it is suspended.
 
-An *operation* is one call such as ``step_async`` (see ``operations.py``). ``Operations.changes`` is a counter that
-grows whenever an operation begins, parks, wakes or ends. The *root* is the asyncio task of the function itself.
-A *branch* is any asyncio task of the function, and is *busy* while it does work outside of steps.
+``_watch`` is the main loop. An *operation* is one call such as ``step_async``, and is either parked or *active*. While
+an operation is active, the loop calls ``_wake_ready`` at intervals. When only parked operations are left, the attempt
+is *at rest*, and the loop calls ``_suspend_at_rest``. That waits in ``_lingers`` and ``_stays_busy``, and then calls
+``_suspend``. It returns to the loop instead if the counter ``Operations.changes`` has grown, which happens whenever an
+operation begins, parks, wakes or ends.
 
-An operation that is not parked is *active*, and the attempt is *at rest* when it has only parked operations. An
-*abandoned* wait is a stored wait that the function has stopped awaiting, and to *withdraw* it is to take it back in the
-cluster. Inside a ``Wait`` block, the attempt lends its slot, so that the worker can run another attempt. ``pass_turns``
-yields to the event loop ``TURNS`` times, so that results can travel through nested asyncio tasks.
-
-``_watch`` is the main loop. While an operation is active, it calls ``_wake_ready`` at intervals. Otherwise it calls
-``_suspend_at_rest``, which first waits in ``_lingers`` and ``_stays_busy``, and then calls ``_suspend``.
+The *root* is the asyncio task of the function itself, and a *branch* is any of its asyncio tasks. A branch is *busy*
+while it does work outside of steps, such as an ``asyncio.sleep``. ``pass_turns`` yields to the event loop ``TURNS``
+times, so that results can travel through nested asyncio tasks.
 """
 
 from __future__ import annotations
@@ -89,21 +87,29 @@ class Watcher:
         changes = self._operations.changes
         # The pause must come before the time limit, which would fail the attempt and name no cause.
         busy_limit = min(BUSY_MAX, max(self._operations.state.assignment.deadline - now(), 0) / 2)
+
+        # An abandoned wait is a stored wait that the function has cancelled or has not reached again. Withdrawing it
+        # frees a signal that it has taken. The cancelled ones can be withdrawn immediately.
         if self._abandoned.has_cancelled:
             await in_thread(self._abandoned.withdraw_cancelled)
+
+        # Both calls also return true if an operation has changed, but this method then returns below.
         is_busy = await self._lingers(changes) or await self._stays_busy(changes, busy_limit)
-        # Only at this point is it certain that the function will not reach the abandoned waits after all.
+        # Only at this point is it certain that the function will not reach the other abandoned waits after all.
         if not is_busy and self._abandoned and self._operations.changes == changes:
             await in_thread(self._abandoned.withdraw)
         if self._operations.changes != changes:
             return
+
         root = self._operations.state.steps.root
         # If the function has already ended, the parked operations are only leftovers, and are woken so that they end.
         # `is_closed` is true once the function has ended, and `tasks()` are the asyncio tasks that are in operations.
         if not self._operations.is_closed or root in self._operations.tasks():
             self._suspend(busy_limit if is_busy else None)
         self._operations.wake(*self._operations.parked)
-        # The root is in no operation, so the suspension is not raised in it. It may be waiting for a suspended branch.
+
+        # The woken operations raise the suspension. A root that is in no operation does not get it, and may wait
+        # forever for a suspended branch.
         if (
             root
             and not is_busy
@@ -139,11 +145,14 @@ class Watcher:
             return True
         # The attempt keeps most of its time limit for its own work.
         since, latest_end = now(), self._began + (state.assignment.deadline - self._began) * LINGER_SHARE
-        with Wait(attempt=self._attempt):  # The children may need the slot.
-            while self._operations.changes == changes and now() < min(since + steps * LINGER_PER_STEP, latest_end):
+        linger_until = min(since + steps * LINGER_PER_STEP, latest_end)
+        with Wait(attempt=self._attempt):  # This lends the attempt's slot, which the children may need.
+            while self._operations.changes == changes and now() < linger_until:
                 if self._operations.is_closed or self._records.is_draining or state.host.is_draining():
                     break
-                await self._operations.changed.next(min(max(now() - since, CHECK_INTERVAL), READ_INTERVAL))
+                # The interval grows with the time spent waiting, because most children are short.
+                interval = min(max(now() - since, CHECK_INTERVAL), READ_INTERVAL)
+                await self._operations.changed.next(interval)
                 if self._operations.changes == changes:
                     await self._wake_ready()
         return self._operations.changes != changes
@@ -157,7 +166,7 @@ class Watcher:
                 if self._operations.changes != changes or now() >= since + seconds:
                     return True
                 if not is_lent and now() >= since + LEND_DELAY:
-                    stack.enter_context(Wait(attempt=self._attempt))  # The awaited children may need the slot.
+                    stack.enter_context(Wait(attempt=self._attempt))  # Lend the slot for the awaited children.
                     is_lent = True
                 await self._wait_before_next_check(now() - since)
         return False
@@ -177,6 +186,7 @@ class Watcher:
             why = f"a timeout or other work outside of steps has gone on for {busy_for:.2g} s beside the wait"
             ending = Suspended("", f"{why} `{ending.step}`, so the task cannot sleep; {TIMEOUT_ADVICE}")
         self._operations.state.ending.note(ending)
+        # A root that is in no operation would not notice the pause, so it is cancelled.
         if is_busy and root and root.get_loop() is asyncio.get_running_loop() and root not in self._operations.tasks():
             root.cancel()
 

@@ -9,8 +9,12 @@
 //! owner loses the oldest piece of an attempt that has ended. If all its attempts are running, it loses the first piece
 //! of its largest log.
 //!
-//! The module [`spare`] keeps disk space free for the replicated log. It ranks expendable files by their `Worth`, and
-//! may delete pieces without telling the table. So the file of a piece can be missing at any time.
+//! The module [`spare`] keeps disk space free for the replicated log. It ranks expendable files by their `Worth`: the
+//! lowest is `SpareOutput`, an output that is safe elsewhere, and `TaskLog` comes next. `spare::make_room` deletes
+//! files up to a given worth, without telling the table. So the file of a piece can be missing at any time.
+//!
+//! Read `append` first. It calls `make_room` for the disk, writes to the last piece or a new one, and then calls
+//! `enforce_limits`. `read` and `tail` serve the readers.
 //!
 //! # Invariants
 //!
@@ -89,7 +93,8 @@ pub(super) struct LogTable {
     directory: Option<PathBuf>,
     limits: LogLimits,
     pieces: BTreeMap<TaskLogId, VecDeque<LogPiece>>,
-    /// The share of all owners together.
+    /// The share of all owners together. `all.bytes` is the total size, and `all.pieces` maps the serial number of each
+    /// piece to its log.
     all: LogShare<TaskLogId>,
     /// The end position and the owner of each attempt's log. They outlast the pieces and a restart.
     index: LogIndex,
@@ -189,24 +194,26 @@ impl LogTable {
 
     /// Evicts older output if necessary, and returns an error unless the disk then has space for `adding` more bytes.
     fn make_room(&mut self, adding: u64) -> io::Result<()> {
-        let Some(data) = self.directory.as_deref().and_then(Path::parent).map(Path::to_owned) else { return Ok(()) };
+        let Some(data_dir) = self.directory.as_deref().and_then(Path::parent).map(Path::to_owned) else {
+            return Ok(());
+        };
         // First evict by owner, then let `spare` evict logs whatever their owner. Logs that have a disk of their own
         // (`is_elsewhere`) need no space on the disk of the data directory.
-        let has_space = self.free_disk_space(&data, adding)
-            || spare::make_room(&data, adding, Worth::TaskLog)
-            || Worth::TaskLog.is_elsewhere(&data);
+        let has_space = self.free_disk_space(&data_dir, adding)
+            || spare::make_room(&data_dir, adding, Worth::TaskLog)
+            || Worth::TaskLog.is_elsewhere(&data_dir);
         if has_space { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
     /// Removes pieces until the disk of the data directory has space for `adding` more bytes. Returns true if it has.
     /// This precedes the removal by [`spare`], which knows no owners.
-    pub(super) fn free_disk_space(&mut self, data: &Path, adding: u64) -> bool {
+    pub(super) fn free_disk_space(&mut self, data_dir: &Path, adding: u64) -> bool {
         // This call deletes only files that are worth less than logs. A piece is evicted if that is not enough.
-        while !spare::make_room(data, adding, Worth::SpareOutput) {
+        while !spare::make_room(data_dir, adding, Worth::SpareOutput) {
             // The disk lacks either bytes or inodes. Each piece takes one inode.
             let excess =
-                if DiskShortage::of(data, adding).bytes > 0 { ExceededLimit::Bytes } else { ExceededLimit::Pieces };
-            if Worth::TaskLog.is_elsewhere(data) || !self.evict(excess) {
+                if DiskShortage::of(data_dir, adding).bytes > 0 { ExceededLimit::Bytes } else { ExceededLimit::Pieces };
+            if Worth::TaskLog.is_elsewhere(data_dir) || !self.evict(excess) {
                 return false;
             }
         }
@@ -248,6 +255,7 @@ impl LogTable {
         let pieces = self.pieces.get(&log)?;
         let mut offset = self.end(log);
         let (first, mut bytes) = (offset.saturating_sub(max as u64), Vec::<u8>::new());
+        // Walk backwards, and prepend the part of each piece that lies after `first`.
         for piece in pieces.iter().rev() {
             if piece.start + piece.len != offset {
                 break;
@@ -343,6 +351,7 @@ impl LogTable {
 
     /// Removes one piece. Returns false if there is none.
     fn evict(&mut self, excess: ExceededLimit) -> bool {
+        // These are the pieces of the chosen owner, oldest first.
         let pieces = &self.all.share_to_evict_from(excess).pieces;
         let ended = pieces.iter().find(|(_, log)| !(self.is_running)(log.attempt));
         let longest = || pieces.iter().min_by_key(|(_, log)| Reverse(self.size(**log)));

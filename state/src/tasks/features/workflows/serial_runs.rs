@@ -1,11 +1,12 @@
 //! The runs of a schedule that forbids overlaps (W13 in `docs/internals/rules.md`).
 //!
-//! Such runs exclude each other with a `one_per` key (of all tasks with the same key, one runs at a time), which a task
-//! normally holds only during an attempt. Suppose that an hourly run sleeps for two hours. It has no attempt meanwhile,
-//! but the next run must not start. So once a run has stored a step, it keeps the key reserved between its attempts.
+//! A *run* is the task that a schedule has submitted for one tick. Suppose that an hourly run sleeps for two hours. It
+//! has no attempt meanwhile, but the next run must not start.
 //!
-//! A *run* is the task that a schedule has submitted for one tick. It has *begun* once one of its attempts has stored a
-//! step. The key is the name of the schedule followed by `OVERLAP`.
+//! The runs exclude each other with a `one_per` key: of all tasks with the same key, one runs at a time. The key is the
+//! name of the schedule followed by `OVERLAP`. A task normally holds its key only during an attempt, which is not
+//! enough here. So once an attempt of a run has stored a step, the run has *begun*, and keeps the key reserved between
+//! its attempts.
 //!
 //! # Invariants
 //!
@@ -20,8 +21,10 @@ use crate::types::TaskId;
 use crate::{Delivery, Options};
 
 impl Tasks {
-    /// Reserves the key of a task whose attempt has changed a step, if the task belongs to such a run.
+    /// Is called when an attempt has changed a step. If its task belongs to a run that has begun, the task reserves its
+    /// key until it finishes.
     pub(super) fn keep_key_of_schedule(&mut self, id: TaskId) {
+        // `plain_key` is the task's `one_per` key, unless the task has precedence for that key already.
         if self.permits.plain_key(id).is_some_and(|key| self.belongs_to_begun_run(id, key)) {
             self.permits.keep_key(id);
         }
@@ -30,6 +33,7 @@ impl Tasks {
     /// Returns true if a task is a run that reserves this key, or a descendant of such a run. A descendant may use the
     /// key, because the run may be waiting for it.
     pub(in crate::tasks) fn belongs_to_begun_run(&self, id: TaskId, key: &str) -> bool {
+        // The key names the schedule. The run is the topmost ancestor of the task, or the task itself.
         let schedule = key.strip_suffix(OVERLAP).filter(|_| !is_on(Bug::RunsBesideSleepingRun));
         schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))
     }
@@ -37,10 +41,12 @@ impl Tasks {
     /// Returns true if an attempt of a task has changed a step. Also returns true for a run that had begun before it
     /// restarted, which has removed its steps (see `restarts`).
     pub(super) fn has_begun(&self, id: TaskId) -> bool {
+        // This visits all steps. `attempt` is the last attempt that has changed a step, and zero if none has.
         self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0)
             || self.records.get(&id).is_some_and(|stored| stored.record().options.unpack().is_begun_run)
     }
 
+    /// Returns true if a task is a run of this schedule that has begun, and so reserves the schedule's key.
     fn is_begun_run(&self, id: TaskId, schedule: &str) -> bool {
         let has_begun = self.has_begun(id);
         let Some(run) = self.records.get(&id).filter(|_| has_begun).map(|stored| stored.record()) else { return false };
