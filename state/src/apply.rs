@@ -3,19 +3,20 @@
 //! [`State::apply`] passes each command to the part of the state that it changes, and then updates the other parts. For
 //! example, when a client's session ends, its keys are removed and its locks are granted to the next claims.
 //!
-//! A `Step` carries the time, the revision counter and the list of changes of the command that is being applied.
-//! `Step::grant` takes the next revision. A variable called `room` holds the bytes that may still be added under the
-//! quota, and `run` is one process (incarnation) of a node. `self.rights` holds the coordination primitives.
+//! The file is mostly dispatch, in three large functions:
 //!
-//! The limits on memory have these names. A `share` is the part of the quota that one sort of data may take, such as
-//! tasks, or `marks`, the idempotency keys of counters. `ceilings` are the quotas of prefixes. An `allowance` bundles
-//! the limits for a job or a step, and `pressure` holds the facts that decide if finished tasks must leave memory.
+//! * `apply` handles every command, and then lets the other parts react to its changes.
+//! * `execute` handles the operation in a client's request, such as a submission or the write of a key.
+//! * `decide` handles a decision of the master, such as the grant of an attempt.
 //!
-//! There are three levels of dispatch: `apply` for commands, `execute` for the operations of clients, and `decide` for
-//! the decisions of the master.
+//! `expire` does the work that is due because time has passed. The rules themselves are in the parts of the state, such
+//! as `self.tasks`, `self.keys` and `self.rights`, the coordination primitives. A part gets a `Step`, which carries the
+//! time, the revision counter and the list of changes of the current command. It is unrelated to a workflow's steps.
 //!
-//! A client numbers its requests with `seq`. The state stores each reply, so that a repeated request is not executed
-//! twice. The client has received all replies before `first_incomplete`, so those can be dropped.
+//! A part does not know how much memory the others use. So this file computes its limits before the call. The main one
+//! is `room`, the number of bytes that may still be added under the quota.
+//!
+//! Throughout, a `run` is one process (incarnation) of a node.
 
 use std::time::Duration;
 
@@ -60,12 +61,15 @@ impl State {
         let answer = match command {
             Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
             Command::Client { session, seq, first_incomplete, operation } => {
+                // A client numbers its requests with `seq`. The state stores each reply, and returns it for a repeated
+                // request. The client has received all replies before `first_incomplete`, so those are dropped.
                 match self.clients.admit(*session, *seq, *first_incomplete) {
                     RequestAdmission::Answer(answer) => Ok(answer),
                     RequestAdmission::Execute if *operation == Operation::Close => self.close(*session, changes),
                     // The backlog is full. No reply is stored for this refusal, so the client can retry the request.
                     RequestAdmission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
                     RequestAdmission::Execute => {
+                        // `charge_operation` updates the size of a task to which the operation has added data.
                         let executed =
                             self.execute(operation, changes).inspect(|it| self.charge_operation(operation, it));
                         let answer = executed.unwrap_or_else(|why| Answer::Refused(self.refusal(operation, why)));
@@ -75,14 +79,17 @@ impl State {
                 }
             }
             Command::Renew { sessions } => Ok(Answer::Renewed { ended: self.renew(sessions, changes) }),
+            // A client confirms the replies that it has received, without making a further request.
             &Command::Heard { session, first_incomplete } => {
                 self.clients.forget_before(session, first_incomplete);
                 Ok(Answer::Ok)
             }
             Command::Expire { before } => self.expire(*before, changes),
             Command::Master(command) => self.decide(command, changes),
+            // The cluster version rises.
             Command::Raise { version } => self.raise(*version),
             &Command::RegisterWorker { ttl, worker } => self.register_worker(ttl, worker),
+            // The leader reports its wall clock.
             Command::Date(date) => {
                 self.observe_date(*date, previous);
                 Ok(Answer::Ok)
@@ -93,9 +100,11 @@ impl State {
                 Ok(Answer::Ok)
             }
         };
+
         // Schedules and jobs react to the tasks that the command has ended.
         self.follow_runs(first_change, changes);
         self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
+
         // The command may have ended a task that had permits, or submitted one that needs them. To *admit* a task is to
         // give it the permits of its limits. An entry has many commands, so each command admits only about as many
         // tasks as it has affected, and `Expire` does the rest.
@@ -104,6 +113,7 @@ impl State {
         let admissions =
             base_admissions + 2 * changes[first_change..].iter().filter(|change| change.earns_admissions()).count();
         self.tasks.admit(admissions, &mut Step { time: self.time, revision: &mut self.revision, changes });
+
         // Actors that wait for the tasks that the command has ended get their outcomes.
         self.answer_actors(first_change, changes);
         // Update the sizes that the changed tasks count for in the quotas of prefixes.
@@ -171,7 +181,8 @@ impl State {
         Ok(Answer::Ok)
     }
 
-    /// Ends the client sessions in a process that is probably dead, if they accept evidence instead of proof (F12).
+    /// Handles evidence of a process's death, which is weaker than proof. Only the client sessions that have asked for
+    /// a fast release end now. The others are left to expire (F12 in `docs/internals/rules.md`).
     fn end_released(&mut self, host: Host, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         for (run, session) in self.clients.hosted(host.node) {
             let accepts_evidence = self.clients.is_fast_released(session) || is_on(Bug::EndsOnSuspicion);
@@ -225,14 +236,19 @@ impl State {
         if let Operation::Idempotent(request) = operation {
             return self.execute_once(request, changes);
         }
+
+        // Compute the limits on memory. `share` is the part of the quota that tasks may take, and `pressure` holds the
+        // facts that decide whether finished tasks must leave memory.
         let used_bytes = self.bytes();
         let (room, now) = (self.room_for_operation(operation, self.quota.left(used_bytes)).bytes, self.now());
         let (share, pressure) = (self.share_of_tasks(), self.pressure());
-        // The bytes that each prefix uses for everything except tasks.
+        // `others` has the bytes that each prefix uses for everything except tasks, and `ceilings` are the quotas of
+        // the prefixes. An `allowance` bundles these limits for jobs and replays.
         let others = self.usage_beside(&self.tasks);
         let ceilings = others.ceilings();
         let allowance = Allowance { ceilings, ..Allowance::new(self.quota, used_bytes, share, &self.pauses) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+
         match operation {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
                 let submission = operation.submission().unwrap_or(Submission::NONE);
@@ -272,6 +288,7 @@ impl State {
                 self.tasks.cancel(*task, reason, &mut Step { time: self.time, revision: &mut self.revision, changes })
             }
             Operation::AddUndo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
+            // The form of `AddUndo` in the cluster versions 3 to 7.
             Operation::Undo { task, fence, by } => {
                 self.tasks.add_undo(*task, *fence, &TaskDefinition::verbatim((**by).clone()), room)
             }
@@ -289,6 +306,7 @@ impl State {
                     self.clients.require(claim.session)?;
                 }
                 // A claim on a queue may exceed the quota a little, because consumers are what empties a full queue.
+                // `Growth::Accepted` marks such an operation.
                 let growth = Growth::of(operation);
                 let free =
                     if growth == Growth::Accepted { self.room_for_consumers() } else { self.room_beside_tasks() };
@@ -296,6 +314,7 @@ impl State {
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
                 self.rights.execute(operation, room.bytes, step).map_err(|why| room.explain(why))
             }
+            // Releases a claim only if it is still waiting. A release adds no data, so its `room` is zero.
             &Operation::Withdraw { ref right, session, claim } => {
                 if self.rights.claim_state(right, claim) == ClaimState::Waiting {
                     self.rights.execute(&RightOperation::Release { right: right.clone(), session, claim }, 0, step)?;
@@ -306,6 +325,7 @@ impl State {
             Operation::Actors(operation) => self.change_actors(operation, changes),
             Operation::Counter(operation) => {
                 let room = self.room_for_name(operation.counter(), Growth::Request, self.room_beside_tasks());
+                // The part of the quota for the idempotency keys of counters, which are called marks.
                 let marks = self.share_of_marks();
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
                 self.counters.execute(operation, room.bytes, marks, step).map_err(|why| room.explain(why))
@@ -420,6 +440,7 @@ impl State {
                 }
                 other => unreachable!("{other:?} is about no key"),
             }
+            // The write has succeeded, so take the revision that `upcoming` has only predicted.
             step.grant();
             Ok(match operation {
                 Operation::Put(put) if put.sequence => Answer::Sequenced { key: put.key_at(revision), revision },
@@ -479,10 +500,12 @@ impl State {
         // command.
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
-        // Move finished tasks to the archive, first for one prefix with a quota and then for the whole cluster.
+
+        // Move finished tasks to the archive, first for one prefix with a quota (a team), then for the whole cluster.
         self.sweep_team(pressure);
         self.tasks.sweep(pressure);
         self.tasks.maintain_archive(time, self.quota);
+
         // Evict records if memory is short, and remove the remains of tasks that have no record.
         self.tasks.evict_early(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.expire_uploads(time, || self.schedules.uploads());
@@ -491,10 +514,13 @@ impl State {
         // a *round* counts how often a child's steps were undone, so that its replacement gets a new key.
         self.tasks.expire_retired_keys(time);
         self.tasks.discard_rounds();
+
+        // Forget old idempotency keys and old records about joins, and retry the schedules that could not continue.
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.counters.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.idempotency_keys.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.joins.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
+
         // Ending a session also ends all that it owns, so this loop is bounded by the number of changes, too.
         let changes_max = changes.len() + MAX_ENDED_PER_COMMAND;
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
@@ -694,6 +720,7 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?;
+        // An attempt that may have started counts as lost (`NotHeld`). The others certainly never ran (`HandedBack`).
         let cause = |fence| if begun.contains(fence) { ReleaseCause::NotHeld } else { ReleaseCause::HandedBack };
         self.end_node(session, cause, changes);
         Ok(Answer::Ok)
@@ -724,8 +751,10 @@ impl State {
     }
 
     /// Completes a command: takes a revision if the content changed without one, and reports a changed next expiry to
-    /// the master. The hash of the content leaves out the roster. That is enough, because a command that changes the
-    /// roster also stores a reply, which changes this hash.
+    /// the master. `revision` and `content`, the hash of the state, are the values from before the command.
+    ///
+    /// The hash leaves out the roster. That is enough, because a command that changes the roster also stores a reply,
+    /// which changes this hash.
     fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
         if self.revision == revision && self.content_without_roster() != content {
             self.revision = revision.next();

@@ -69,7 +69,7 @@ struct Stored {
 /// Returns true if the data directory belongs to a worker.
 #[doc(hidden)]
 pub fn is_worker(directory: &Path) -> bool {
-    path(directory).exists()
+    credentials_path(directory).exists()
 }
 
 /// Returns the credentials of a worker: those in the data directory, or new ones for a join token. `None` if this node
@@ -80,14 +80,14 @@ pub(crate) async fn open(
     token_file: Option<PathBuf>,
     name: &str,
 ) -> Result<Option<JoinCredentials>, Diagnostic> {
-    let file = directory.map(path);
+    let file = directory.map(credentials_path);
     let (stored_pair, stored_grant, used) = match file.as_deref().map(read).transpose()?.flatten() {
         Some(Stored { pair, grant, used }) => (Some(pair), grant, used),
         None => (None, None, None),
     };
     let name = name.to_owned();
     let token_result = match token_file {
-        Some(token_file) => token(token_file).await.map(Some),
+        Some(token_file) => read_token_async(token_file).await.map(Some),
         None => Ok(None),
     };
 
@@ -146,7 +146,7 @@ pub(crate) async fn open(
 /// Returns the error that [`open`] would return before it asks a member. A token on standard input or in a pipe is not
 /// read.
 pub(crate) fn rehearse(directory: Option<&Path>, token_file: Option<&Path>) -> Result<(), Diagnostic> {
-    let file = directory.map(path);
+    let file = directory.map(credentials_path);
     let stored = file.as_deref().map(read).transpose()?.flatten();
     if stored.as_ref().is_some_and(|stored| stored.grant.is_some()) {
         return Ok(());
@@ -177,7 +177,8 @@ impl JoinCredentials {
         let may_have_old_secrets = gossiped.current.iter().any(|ids| *ids != own_secret_ids)
             || gossiped.checks_without_members >= SILENT_CHECKS;
         // A difference in the secrets causes only one renewal, until gossip shows other secrets again.
-        self.grant.is_due(unix_time()) || may_have_old_secrets && gossiped.accepted.as_ref() != Some(&gossiped.current)
+        self.grant.is_due(unix_time())
+            || (may_have_old_secrets && gossiped.accepted.as_ref() != Some(&gossiped.current))
     }
 
     async fn renew(&mut self, keyring: &Keyring, members: &[SocketAddr]) -> Result<(), String> {
@@ -276,6 +277,7 @@ async fn exchange_token(
     let mut pause = BACKOFF.first;
     let mut warned = begin;
     while begin.elapsed() < timeout {
+        // Warn at intervals. If this machine's clock seems wrong, more waiting would not help, so give up instead.
         if warned.elapsed() >= SHORT_TIMEOUT {
             if newcomer.suspects_clock_skew() {
                 break;
@@ -318,14 +320,14 @@ async fn exchange_token(
 }
 
 /// Reads the join token in a file.
-async fn token(path: PathBuf) -> Result<JoinToken, Diagnostic> {
+async fn read_token_async(path: PathBuf) -> Result<JoinToken, Diagnostic> {
     // The file may be a terminal, which blocks.
     let read = tokio::task::spawn_blocking(move || read_token(&path)).await;
     read.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?
 }
 
 fn read_token(path: &Path) -> Result<JoinToken, Diagnostic> {
-    let line = line(path);
+    let line = first_line(path);
     let wrong = |why: String| {
         Diagnostic::new(Code::Config, format!("no join token in {}: {why}", path.display()))
             .hint("write the line that `tenure join-token new` prints into the file")
@@ -346,13 +348,14 @@ fn read_token(path: &Path) -> Result<JoinToken, Diagnostic> {
     Ok(token)
 }
 
-/// Returns the first line with content.
-fn line(path: &Path) -> io::Result<String> {
+/// Returns the first line that is neither empty nor a comment.
+fn first_line(path: &Path) -> io::Result<String> {
     // Standard input may be a socket, as under `ssh`, or the terminal of another user. Then its path cannot be opened.
     let source: Box<dyn io::Read> =
         if path == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     for line in BufReader::new(source.take(TOKEN_MAX)).lines() {
         let line = line?;
+        // Some editors write a byte order mark, or end lines with only a carriage return.
         let mut parts = line.trim_start_matches('\u{feff}').split('\r').map(str::trim);
         if let Some(content) = parts.find(|part| !part.is_empty() && !part.starts_with('#')) {
             return Ok(content.to_owned());
@@ -362,7 +365,7 @@ fn line(path: &Path) -> io::Result<String> {
 }
 
 /// Returns the path of the credentials in a data directory.
-fn path(directory: &Path) -> PathBuf {
+fn credentials_path(directory: &Path) -> PathBuf {
     directory.join("worker")
 }
 
@@ -490,10 +493,10 @@ mod tests {
         let data = directory.path().join("new/data");
         assert!(open(&data, None).await.unwrap().is_none());
         let pair = KeyPair::generate();
-        write(&path(&data), &pair.to_text(None)).unwrap();
-        assert_eq!(std::fs::metadata(path(&data)).unwrap().mode() & 0o777, 0o600);
+        write(&credentials_path(&data), &pair.to_text(None)).unwrap();
+        assert_eq!(std::fs::metadata(credentials_path(&data)).unwrap().mode() & 0o777, 0o600);
         assert!(is_worker(&data));
-        let again = read(&path(&data)).unwrap().unwrap();
+        let again = read(&credentials_path(&data)).unwrap().unwrap();
         assert!(again.pair.node() == pair.node() && again.grant.is_none() && again.used.is_none());
         let error = open(&data, None).await.err().unwrap();
         assert_eq!(error.hint.as_deref(), Some("start it again with --join-token"));
@@ -514,8 +517,13 @@ mod tests {
         // any more.
         let (before, after) = (keyring("photos"), keyring("photos"));
         let (first, second) = (token(&before), token(&after));
-        store(Some(&path(&data)), &KeyPair::generate(), Some(&grant(&after)), Some(&token_fingerprint(&first)))
-            .unwrap();
+        store(
+            Some(&credentials_path(&data)),
+            &KeyPair::generate(),
+            Some(&grant(&after)),
+            Some(&token_fingerprint(&first)),
+        )
+        .unwrap();
         std::fs::write(&file, first.to_text().as_str()).unwrap();
         assert!(open(&data, Some(&file)).await.unwrap().is_some());
         std::fs::write(&file, second.to_text().as_str()).unwrap();
@@ -571,7 +579,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for end in ["\n", "\r\n", "\r"] {
             std::fs::write(file.path(), ["# for workers", "token", ""].join(end)).unwrap();
-            assert_eq!(line(file.path()).unwrap(), "token");
+            assert_eq!(first_line(file.path()).unwrap(), "token");
         }
     }
 }

@@ -25,13 +25,16 @@ impl Replica {
         let epoch = self.consensus.epoch();
         self.mastering = Some(epoch);
         let view = self.state.master_view(epoch);
+        // The master's node keeps statistics about the times of tasks. They begin with the tasks that already run.
         self.task_times.begin(&view.tasks);
         effects.local.push(LocalInput::Master(master::Input::Begin(Box::new(view))));
+        // Nodes without the log take no part in consensus, so all of them are told who the master is.
         self.announce_master(None, effects);
     }
 
     /// Handles an operator's request to transfer leadership. If it names another epoch, that leadership has already
-    /// ended, and there is nothing to do.
+    /// ended, and there is nothing to do. `waiter` is the request that awaits the response. The response only says that
+    /// the transfer begins, and does not wait for its end.
     pub(super) fn on_hand_over(
         &mut self,
         now: Nanos,
@@ -41,6 +44,7 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let is_voter = |node: NodeId| self.consensus.conf().is_some_and(|conf| conf.voters.contains(&node));
+        // Without a named target, consensus suggests one. A `refusal` of `None` means success without a transfer.
         let refusal = match to.or_else(|| self.consensus.transfer_target()) {
             _ if epoch != self.consensus.epoch() || to == Some(self.node) => None,
             None => Some("no other voter answers".to_owned()),
@@ -61,6 +65,7 @@ impl Replica {
         let Some(to) = to.or_else(|| self.consensus.transfer_target()) else {
             return effects.note("no leadership transfer: no other voter has answered recently");
         };
+        // `context` is a new number that identifies this request to consensus.
         let context = self.context();
         self.step_consensus(now, consensus::Input::Transfer { context, to }, effects);
     }

@@ -1,18 +1,24 @@
 //! The handler of an attempt that an external worker runs. It stands in for the worker on this node: it offers the
 //! attempt to the worker's polls, and returns when the worker has reported the result.
 //!
-//! The *program* is the process of the external worker. It *polls* this node over HTTP to fetch attempts, and its
-//! *heartbeats* renew its lease and tell it which attempts must stop. The *table* lists this node's external workers
-//! and their attempts. A *share* is a worker without a session of its own, as in cluster version 3. A *brought*
-//! attempt is one that the program began while it was connected to another node.
+//! The node's worker state machine runs every attempt through a handler, but an external worker is a separate
+//! *program*, which talks to this node over HTTP. A *table* of this node's external workers (`HttpWorkerRecord`) and
+//! their attempts (`Relayed`) connects the two:
 //!
-//! The node's worker calls `Relay::run` like any other handler. It adds the attempt to the table (`HttpWorkers::add`),
-//! where a poll finds it, and waits for the result, which arrives through the channel `reply`. Meanwhile,
-//! `watch_fetch_and_stop` handles an attempt that is not fetched or is stopped.
+//! 1. The node calls `Relay::run` like any other handler. It adds the attempt to the table (`HttpWorkers::add`).
+//! 2. The program polls for work, and fetches the attempt from the table.
+//! 3. The program reports the result. That request sends it through the channel `reply`, and `Relay::run` returns it.
 //!
-//! In the table, a `Relayed` is an attempt, and its `handout` tracks whether the program has fetched it. An
-//! `HttpWorkerRecord` is a worker: its `stay` describes its connection to this node, its `intake` tracks its polls, and
-//! its `news` wakes them. To *hand back* an attempt is to return it to the master, so that it can run elsewhere.
+//! Meanwhile, `watch_fetch_and_stop` handles two complications. If the program does not fetch the attempt in time, the
+//! attempt may be *handed back* to the master, so that it can run elsewhere. If the attempt is stopped, the program
+//! learns that only from the response to a heartbeat, the request with which it renews its lease.
+//!
+//! A program can also move here from another node while it runs an attempt. That attempt is *brought*, and needs no
+//! fetching.
+//!
+//! An external worker normally has its own session, and is the `owner` of the attempts that are granted to it. In
+//! cluster version 3 it has none, and is called a *share* of this node: attempts are granted to the node, and any share
+//! may fetch them.
 //!
 //! # Invariants
 //!
@@ -60,7 +66,7 @@ pub(crate) struct RelayedAttempt {
     pub(crate) output: Arc<Mutex<u64>>,
 }
 
-/// The moments at which the program of a worker learns about an attempt.
+/// Signals for two moments: when the program has got an attempt, and when it knows that the attempt must stop.
 #[derive(Default)]
 pub(crate) struct RelayTiming {
     /// Set when the program has the attempt. The value is how long the attempt had already run at another node.
@@ -107,6 +113,7 @@ impl HttpWorkers {
     /// Returns true if the program has brought the attempt from another node.
     pub(crate) fn is_brought(&self, owner: Address, fence: Fence) -> bool {
         let table = self.table.lock();
+        // A worker's `stay` describes its connection to this node. It has how long each brought attempt had run.
         let stay = table.at(owner).and_then(|(_, worker)| worker.stay.as_ref());
         stay.is_some_and(|stay| stay.brought.contains_key(&fence))
     }
@@ -127,16 +134,19 @@ impl HttpWorkers {
         if let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = owner
             && let Some(&ran) = stay.brought.get(&fence)
         {
-            // The program has brought this attempt, so it already runs it and need not fetch it.
+            // The program has brought this attempt, so it already runs it and need not fetch it. Record the
+            // worker as its holder, and tell the attempt's state machine that the program has it (`Named`).
             relayed.holder = Some(id.clone());
             self.step(&mut relayed, HandoutInput::Named);
             self.begin(&relayed, ran);
         }
+
+        // `news` wakes the waiting polls: the polls of the owner, or else of all shares.
         let news = Arc::clone(owner.map_or(&self.news, |(_, worker)| &worker.news));
         let (is_served, owner) = (table.serves(&relayed), relayed.owner);
         table.attempts.insert(fence, relayed);
         if !is_served {
-            // Its worker has left since the attempt was granted, or the attempt was recalled.
+            // No worker has the attempt or may fetch it, for example because its worker has left since the grant.
             self.hand_back_unserved(&mut table, owner);
         }
         drop(table);
@@ -150,11 +160,13 @@ impl HttpWorkers {
         let mut table = self.table.lock();
         let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
         let Some(id) = table.at(owner).map(|(id, _)| id.clone()) else { return };
+        // A worker's `intake` tracks its polls, and decides whether an overdue attempt goes back.
         let is_ready =
             |other: &HttpWorkerRecord| other.intake.is_polling() && other.kinds.contains(&relayed.attempt.kind);
         let is_another_polling = table.workers.values().any(is_ready);
         let worker = table.workers.get_mut(&id).expect("it was found above");
         if worker.intake.on_overdue(is_another_polling) {
+            // Withdraw the worker's slots, so that it gets no further grants, and hand the attempt back.
             self.offer(worker);
             self.abandon(&mut table, fence);
         }
@@ -185,6 +197,8 @@ impl RawHandler for Relay {
                 is_brought,
                 output: Arc::default(),
             };
+            // The attempt stays in the table while `_entry` lives. Its `handout` is the state machine that tracks
+            // whether the program has fetched it. So far, no worker holds it, and its slot is not lent to other tasks.
             let _entry = self.workers.add(Relayed {
                 handout: Handout::new(cx.fence(), attempt.tries(), !cx.resources().is_empty()),
                 attempt,
@@ -211,6 +225,8 @@ impl Relay {
     /// is stopped before the program has fetched it.
     async fn watch_fetch_and_stop(&self, cx: &TaskCx) {
         let Some(owner) = self.owner else { return std::future::pending().await };
+
+        // Wait until the program has fetched the attempt, and then until the attempt is stopped.
         while !self.timing.began.initialized() && !cx.is_cancelled() {
             tokio::select! {
                 _ = self.timing.began.wait() => {}
@@ -219,6 +235,8 @@ impl Relay {
             }
         }
         cx.cancelled().await;
+
+        // A worker without heartbeats cannot be told of the stop, so there is no lease to wait for.
         let lease = {
             // No new poll takes a stopped attempt, but a poll may be taking it at this moment. Taking the lock waits
             // for that poll, so `began` is final afterwards.

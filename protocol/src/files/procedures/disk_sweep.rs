@@ -1,8 +1,15 @@
 //! A sweep: the [check](super::file_check) of all files of a node, page by page.
 //!
-//! The sweep lists the disk. For each page of files, it reads the voters and runs the check. A routine sweep then asks
-//! each file's *partner*, the node with its second copy, if it still has the file, and pauses before the next page. The
-//! *ledger* is the node's list of needed files with their partners.
+//! The check compares files with the records of their tasks. It deletes the needless ones, and enters the needed ones
+//! into the *ledger*, the node's list of the files that it must keep. The ledger also has each file's *partner*, the
+//! place of its second copy.
+//!
+//! The sweep lists the disk. For each page of files, it reads the voters and runs the check. The periodic sweep
+//! (`Occasion::Routine`) then asks the partners if they still have their copies, and pauses before the next page. On
+//! other occasions, some work waits for the sweep, so it skips both.
+//!
+//! The sweep is a `Procedure`, which performs no I/O itself. Each step returns what it waits for. `resume` then gets
+//! the response to a request or the result of the check, and `begin` runs at the start and after each pause.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,13 +26,14 @@ pub(in crate::files) struct DiskSweep {
     remaining: Option<VecDeque<FileId>>,
     /// The partners that are still to confirm files of the last page, each with a batch of files.
     unconfirmed: VecDeque<(PeerProcess, Vec<FileRef>)>,
-    /// The pause after the last page.
+    /// The pause before the next page. It grows with the number of files that the check has kept.
     pause: Duration,
 }
 
 impl Procedure for DiskSweep {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
         match &self.remaining {
+            // Before the node leaves, it hands its files over to other nodes, and must not miss any.
             None => Next::Ask(Request::List { must_be_complete: self.occasion == Occasion::HandOver }),
             Some(remaining) if remaining.is_empty() => Next::DONE,
             Some(_) => cx.read_voters(),
@@ -94,9 +102,11 @@ fn batches_by_partner(files: &[DiskFile], cx: &StepContext<'_>) -> VecDeque<(Pee
 fn note_confirmations(partner: PeerProcess, files: &[FileRef], locations: Vec<FileLocation>, cx: &mut StepContext<'_>) {
     for (file, location) in files.iter().zip(locations) {
         match location {
+            // The partner has lost its copy, so the file must be copied again.
             FileLocation::No => cx.ledger.unpair(file.id, Partner::Node(partner), cx.now),
             // A file counts as stored only if another voter has seen it in the output store.
             FileLocation::Stored if cx.voters.contains(partner.node) => cx.note_stored(file.id),
+            // The file should be in the output store, but is not known to be there. Schedule its copy without a delay.
             _ if cx.belongs_in_store(file.id) => cx.ledger.schedule(file.id, cx.now, Duration::ZERO),
             _ => {}
         }

@@ -6,8 +6,12 @@
 //!
 //! A *task class* is a set of ready tasks with equal requirements that avoid the same workers. The *filter* accepts or
 //! refuses a worker, and ranks it: first by *blame*, the failures of such tasks there, and then by load. A smaller rank
-//! is better. The index knows only the load at the start of the placement, so its ranks are lower bounds. The search
-//! therefore asks the filter for the true rank of the first worker, and puts the worker back if that rank is worse.
+//! is better.
+//!
+//! The search avoids asking the filter about every worker. The index knows only the load at the start of the placement,
+//! so its ranks are lower bounds. Suppose that the index lists A with a load of 1 and B with 2, but this placement has
+//! since raised A's load to 3. The search reads A, learns its true rank from the filter, and puts it back with that
+//! rank. B then comes first. Its true rank equals its bound, so no other worker can be better, and B gets the task.
 //!
 //! `pick` is the entry point. It first offers the task to a failing worker as a *probe*, which tests whether that
 //! worker has recovered. Otherwise `least_loaded` chooses: through `tightest` for a task that asks for resources, and
@@ -116,6 +120,7 @@ impl<'a> WorkerSearch<'a> {
             if accepted_rank == Some(lower_bound) {
                 return Some(lower_bound.load_rank.node);
             }
+            // The worker was refused, or its true rank is worse than its bound. In the second case, it is put back.
             self.read.pop();
             if let Some(true_rank) = accepted_rank {
                 self.read.push(Reverse(true_rank));
@@ -123,7 +128,9 @@ impl<'a> WorkerSearch<'a> {
         }
     }
 
-    /// Reads the workers with spare resources until one has the best rank and a free slot.
+    /// Returns the first worker of `with_spare` that has a free slot and the least possible blame. That list begins
+    /// with the workers whose spare resources fit the request most tightly. The other accepted workers go into
+    /// `read`, from which `least_loaded` chooses if this finds none.
     fn tightest(&mut self, candidates: &mut Candidates<'_>) -> Option<NodeId> {
         let unread = self.with_spare.as_mut()?;
         loop {
@@ -137,7 +144,7 @@ impl<'a> WorkerSearch<'a> {
         }
     }
 
-    /// Reads the index until no unread worker can come before the first one that was read.
+    /// Moves workers from the index into `read`, until no unread worker can have a better rank than the best one there.
     fn read_index(&mut self, candidates: &Candidates<'_>) {
         // A *busy* worker has no free slot, and could only prefetch the task. Busy workers come last in the index.
         while self.with_spare.is_none()
@@ -146,8 +153,8 @@ impl<'a> WorkerSearch<'a> {
             && let best_possible = (WorkerRank { blame: self.task.blame.best, load_rank: next })
             && self.read.peek().is_none_or(|first| best_possible < first.0)
         {
-            // This worker accepts no task of this nesting depth. Skip all workers with the same closed depths, which
-            // are adjacent in the index.
+            // A worker accepts no task of a nesting depth at which parent tasks wait there. Such a depth is *closed*.
+            // Workers with the same closed depths are adjacent in the index, so they are skipped together.
             if next.closed.contains(self.requirements().depth) {
                 self.unread = self.free.range((Bound::Excluded(next.last_with_same_depths()), Bound::Unbounded));
                 continue;

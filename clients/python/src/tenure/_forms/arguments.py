@@ -4,18 +4,26 @@ As in Rust, the input of ``f()`` is ``null``, the input of ``f(1)`` is ``1``, an
 ``[1, 2]``. Keyword-only arguments, and named arguments of a decorated function, need the longer form
 ``{"$tenure": "call", "args": […], "kwargs": {…}}``.
 
-So ``f([1, 2])`` has the same JSON as ``f(1, 2)``, and ``f(None)`` the same as ``f()``. White space after the JSON tells
-them apart: see :mod:`.marks`. Default values are sent only because a worker of release 0.3.0 needs a value for each
-parameter.
+So ``f([1, 2])`` has the same JSON as ``f(1, 2)``, and ``f(None)`` the same as ``f()``. The caller tells them apart with
+*marks*, which are white space after the JSON, so that other readers ignore them. It appends ``MARK``, and then one
+character for each value: ``GIVEN`` if it has passed the value, or ``DEFAULT`` for a parameter's default::
 
-Any other named argument is sent at the position of its parameter, and its name is in a header: see :mod:`.header`.
+    f(1, 2)      "[1, 2]" + MARK + GIVEN + GIVEN
+    f([1, 2])    "[1, 2]" + MARK + GIVEN
 
-An input without marks is from another language, or for a task that was submitted by its name. If it is a JSON object
-that cannot be the first argument, for example because that parameter is an ``int``, its keys name the arguments.
+Default values are sent only because a worker of release 0.3.0 needs a value for each parameter.
 
-Further terms: *claims* tell the receiver which arguments did not match the caller's own annotations (:mod:`.claims`). A
-*shape* is a parsed annotation. *Remarks* are warnings that are collected and then logged. An input is *foreign* if it
-shows no sign of coming from a call of a function in this package.
+Two more things can travel with the JSON, usually in a header of the task:
+
+* The names of the other named arguments, whose values are sent at the positions of their parameters.
+* The caller's *claims*. They list the arguments that do not match the caller's own annotations, and the names in its
+  enums and named tuples. From these, a worker can tell whether the caller runs another version of the code.
+
+An input with neither marks nor a header is *foreign*: it may be from another language, or for a task that was submitted
+by its name. The worker then infers the arguments from the signature. For example, if the input is a JSON object and the
+first parameter is an ``int``, the object cannot be that argument, so its keys name the arguments.
+
+Read ``Parameters.write`` for the caller's side, and then ``Parameters.decode`` for the worker's side.
 """
 
 from __future__ import annotations
@@ -54,7 +62,11 @@ class Parameters:
     """The parameters and the result of a task's function.
 
     The submitter calls ``write`` to encode a call, and the worker calls ``decode`` to get the arguments back. Each
-    has a fast path for plain JSON values.
+    has a fast path for plain JSON values. Both collect warnings in lists called ``remarks``, and emit them afterwards.
+
+    A decorated function has up to three signatures. ``_signature`` belongs to the function itself, and
+    ``_decorator_signature`` to its outermost decorator. ``_consumer_signature`` skips the decorators that leave the
+    arguments as they are.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:
@@ -72,6 +84,7 @@ class Parameters:
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Input:
         """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
         claims: Claims = {}
+        # True if all annotations could be evaluated, and the classes of the arguments already match them.
         needs_no_conversion = self.expected.is_resolved and self.expected.are_unchanged(args, kwargs)
         if (
             needs_no_conversion
@@ -81,6 +94,8 @@ class Parameters:
         ):
             text = _joined([*args])  # The steps below would take much of the time of a short task.
         else:
+            # Compare the arguments with the annotations. `unchecked` collects those that may not match, and `objects`
+            # collects the application's objects that the encoding meets. The claims are made from both.
             remarks: Remarks = []
             unchecked: Unchecked = {}
             sent_args, sent_kwargs = args, kwargs
@@ -92,6 +107,7 @@ class Parameters:
             text, objects = with_objects(partial(self._encode, sent_args, sent_kwargs))
             warn(remarks)
             claims = self.claims(args, kwargs, unchecked, objects)
+
         # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
         if text[-1] in (GIVEN, DEFAULT):
             ending = ""  # The text has its marks.
@@ -102,17 +118,22 @@ class Parameters:
         # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
         if not needs_no_conversion and text[-1] == "}" and self._would_misread(args, kwargs):
             text, ending = text + ending, ""
+
         names = self._names(kwargs) if kwargs else {}
+        # The header maps positions to names, and stores the claims at a position that no argument can have.
         free_place = max(len(args), len(self._positional), 1)
         return Input(text, ending, claims, names, free_place)
 
     def claims(self, args: Sequence[Any], kwargs: Mapping[str, Any], unchecked: Unchecked, objects: Objects) -> Claims:
-        """Return the claims for a call. ``objects`` are those in its arguments."""
+        """Return the claims for a call. ``objects`` has the application's objects in its arguments."""
         claims: Claims = {"unchecked": unchecked} if unchecked else {}
+        # Each instance adds the claims about its own fields and attributes.
         for cls, attributes in objects.instances:
             layout_of(cls).claim(attributes, claims, objects)
         if objects.classes and (namesakes := _ambiguous_class_names(self._annotated, frozenset(objects.classes))):
             claims["namesakes"] = namesakes
+        # Members of numeric enums and named tuples are sent by number or position, so a new version of the class could
+        # silently change their meaning. Claim their names, and which argument or field holds which class.
         if objects.members or objects.tuples:
             claim_positions(objects, self._annotated, claims)
         if "enums" in claims or "tuples" in claims:
@@ -134,6 +155,8 @@ class Parameters:
         # Only a decorator can tell a named argument from a positional one.
         if bound is None or (kwargs and self._decorator_signature is not None):
             return encode(args, kwargs)
+
+        # Add the defaults of the omitted positional parameters, if they are plain JSON and no argument needs a name.
         given = set(bound.arguments)
         defaults = {one.name: one.default for one in self._positional if one.name not in given}
         if not defaults or not _is_plain_json(defaults):
@@ -160,10 +183,13 @@ class Parameters:
 
     def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
+        # `origin` has what the caller has sent beside the JSON: its marks, the names of arguments, and its claims.
         data, origin = json.loads(payload or b"null"), Origin.of(payload, header)
         is_simple = origin.marks in (None, GIVEN) and not origin.names and not origin.claims
         if is_simple and self._positional_count == 1 and type(data) in self._scalars_taken_as_is:
             return [data], {}  # The steps below would take much of the time of a short task.
+
+        # Divide the JSON into arguments, and check them against the signature and the claims.
         args, kwargs = self._arguments(data, payload, origin)
         try:
             self.check(args, kwargs)
@@ -171,10 +197,14 @@ class Parameters:
             raise ValueError(error) from None
         if claims := origin.claims:
             self.check_positions(claims)
+
+        # Restore the values that JSON lacks, such as instances of classes. They are objects with the key "$tenure".
         if _TAG in payload:
             args, kwargs = self.expected.each(
                 lambda _, expected, it: from_json(it, _TAG, expected.shape, is_input=True, claims=claims), args, kwargs
             )
+
+        # Check the values against the annotations, and convert them if necessary.
         if not self.expected.is_annotated or self.expected.are_unchanged(args, kwargs):
             self._check_held_classes(args, kwargs, claims)
             return args, kwargs
@@ -200,6 +230,7 @@ class Parameters:
 
     def _check_held_classes(self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None) -> None:
         """Raise :class:`ValueError` if another class has changed the meaning of a restored argument or field."""
+        # The claim "places" says which enum or named tuple each argument or field held at the caller.
         if claims and "places" in claims:
             remarks: Remarks = []
             with suppress(RecursionError):  # An object of a registered type may contain itself.
@@ -244,7 +275,10 @@ class Parameters:
         return name in outer or _accepts_keyword(self._signature, name)
 
     def takes_name(self, name: str, count: int = 0) -> bool:
-        """Return true if the function or a decorator may take this named argument after ``count`` positional ones."""
+        """Return true if the function or a decorator may take this named argument after ``count`` positional ones.
+
+        Unlike :meth:`has_name`, this also counts the ``**kwargs`` of a decorator that does more than pass them on.
+        """
         first_reader_of_names = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
         return self.has_name(name, count) or (
             hasattr(first_reader_of_names, "__wrapped__")
@@ -261,6 +295,7 @@ class Parameters:
     @cached_property
     def _annotated(self) -> frozenset[type]:
         """The classes that the annotations of the parameters name, also through the fields of other classes."""
+        # A shape is the parsed annotation of one parameter.
         classes = [cls for shape in self.expected.shapes for cls in shape.classes]
         # The list grows during the loop, so nested classes are visited, too.
         for cls in classes:
@@ -347,6 +382,7 @@ class Parameters:
         elif origin.is_foreign and is_object(data) and self._is_arguments_by_name(data):
             given, kwargs = {}, data
         else:
+            # A failure hook gets the input of the failed task. Its marks are not meant for the application.
             if origin.is_foreign and _is_hook_input(data) and isinstance(data.get("input"), str):
                 data["input"] = without_marks(data["input"])
             given = self._given_by_position(data, payload, origin)
@@ -358,6 +394,7 @@ class Parameters:
         if (marks := origin.marks) == GIVEN:
             return {0: value}
         if marks is not None:
+            # As in `_json_with_marks`: one value stands alone, no value is `null`, and several values form a list.
             values = [value] if len(marks) == 1 else [] if value is None else value
             if isinstance(values, list) and len(values) == len(marks):
                 return {index: values[index] for index, mark in enumerate(marks) if mark == GIVEN}

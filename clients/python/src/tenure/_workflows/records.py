@@ -4,20 +4,23 @@ Each attempt calls the task's function from the top. When the function comes to 
 step's *record* here, to find out whether an earlier attempt has already stored its outcome. :class:`Store` is the
 interface to the place that keeps the records, and :class:`Records` is one attempt's copy of them.
 
-* A step is *reached* once the function has come to it. Its record can exist earlier, for example if a client has sent
-  the signal of a wait in advance.
-* The cluster numbers the steps twice. ``record["number"]`` is the order in which they were recorded. The *end number*,
-  ``record["end_order"]``, is the order in which they ended.
-* The *sources* of a wait are the signals and steps that can end it.
-* A wait is *withdrawn* when the function has stopped awaiting it (``abandoned.py``).
-* A *remedy* is an operator's change to a step, such as ``tenure task resume --rerun``.
-* A *marker* is a step that records a change of the code (``deployments.py``).
-* To *blame* a step is to name it as the cause of a failure or a pause.
-* A *replay* is a new task that an operator starts from a dead one. It keeps some of the dead task's finished steps.
+A step is *reached* once the function has come to it. Its record can exist earlier, for example if a client has sent the
+signal of a wait in advance. ``record["is_reached"]`` comes from the cluster, and is true if any attempt has reached the
+step. A parameter called ``reached`` instead has only the names of the steps that the current attempt has reached. If
+the two differ, the code may have changed, and several methods of :class:`Records` serve to detect that.
 
-A parameter called ``reached`` has the names of the steps that the current attempt has reached. The field
-``record["is_reached"]`` instead comes from the cluster, and is also true if an earlier attempt has reached the step.
-To pause the task, the code here raises ``Suspended`` with the name of a step and a reason.
+Parallel steps must finish in the same order in every attempt. So the cluster gives each finished step an *end number*,
+``record["end_order"]``: if ``south`` ends before ``north``, they get 1 and 2. This is independent of
+``record["number"]``, the order in which the steps were recorded.
+
+A step that an attempt has reached can be *reopened*, so that it runs again, in three ways:
+
+* An operator applies a *remedy* to a paused task, such as ``tenure task resume --rerun``.
+* An operator replays a dead task. The new task keeps some of the finished steps, and repeats the others.
+* The function stops awaiting a wait for a signal, which *withdraws* that wait.
+
+The functions after the classes examine single records and values. If a stored step does not fit the code, they pause
+the task by raising ``Suspended`` with the name of that step and a reason.
 """
 
 from __future__ import annotations
@@ -70,7 +73,10 @@ class Store(Protocol):
         """Name the step that a replay runs again if the attempt fails now."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        """Begin a ``sleep`` or the wait for a ``signal``. ``end["of"]`` replaces the sources of an open wait."""
+        """Begin a ``sleep`` or the wait for a ``signal``. ``end`` says when the wait ends.
+
+        ``end["of"]`` lists the signals and steps that can end it, and replaces the earlier list of an open wait.
+        """
 
     def add_children(
         self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
@@ -104,7 +110,7 @@ class Records:
         self._reading, self._changing = threading.Lock(), threading.Lock()
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
         self.earlier: list[Record] = []
-        #: The same steps, and the reopened ones, which an earlier attempt or the original of a replay has reached.
+        #: The steps in ``earlier`` and in ``reopened``: all that an earlier attempt or the replayed task has passed.
         self._passed: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
@@ -125,7 +131,7 @@ class Records:
         self.discarded_waits: Collection[str] = ()
         #: In a replay: the children of the replayed task that its steps continue, by the names of these steps.
         self.former_children: Mapping[str, Mapping[str, Any]] = {}
-        #: The steps that mark deployments.
+        #: The *markers*: steps that the package itself stores to record that the code has changed.
         self.markers: tuple[Record, ...] = ()
         #: True once the steps of earlier attempts are loaded, or if the task has none.
         self.is_read = not state_of(attempt).steps.are_stored
@@ -141,26 +147,31 @@ class Records:
     def read(self) -> None:
         """Read the steps of earlier attempts, once."""
         with self._reading:
-            if not self.is_read:
-                # A signal or skip that a client has sent early is ignored, because the cluster decides whether it
-                # applies.
-                listed = [*self._store.read()]
-                for record in listed:
-                    if record["is_reached"]:
-                        self._keep(record)
-                self.earlier = [it for it in listed if _was_reached(it) and not _is_marker(it)]
-                self.earlier.sort(key=lambda it: it.get("number", 0))
-                ended = (it["name"] for it in self.earlier if it["name"] in self.orders)
-                self._expected = deque(sorted((self.orders[name], name) for name in ended))
-                self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
-                # A reopened step is stored as pending, but is not marked as reached.
-                self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
-                self._passed = [*self.earlier, *(it for it in listed if it["name"] in self.reopened)]
-                # A withdrawn wait keeps its timeout (`until`), so a wait without one counts as opened by a remedy.
-                waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
-                self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
-                self.former_children = {it["name"]: it["former_children"] for it in listed if "former_children" in it}
-                self.is_read = True
+            if self.is_read:
+                return
+            listed = [*self._store.read()]
+
+            # A signal or skip that a client has sent early is ignored, because the cluster decides whether it applies.
+            for record in listed:
+                if record["is_reached"]:
+                    self._keep(record)
+
+            # Note what earlier attempts have done. This attempt is expected to reach their finished steps again.
+            self.earlier = [it for it in listed if _was_reached(it) and not _is_marker(it)]
+            self.earlier.sort(key=lambda it: it.get("number", 0))
+            ended = (it["name"] for it in self.earlier if it["name"] in self.orders)
+            self._expected = deque(sorted((self.orders[name], name) for name in ended))
+            self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
+
+            # A reopened step is stored as pending, but is not marked as reached.
+            self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
+            self._passed = [*self.earlier, *(it for it in listed if it["name"] in self.reopened)]
+            # A withdrawn wait keeps its timeout (`until`), so a wait without one counts as opened by a remedy.
+            waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
+            self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
+
+            self.former_children = {it["name"]: it["former_children"] for it in listed if "former_children" in it}
+            self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:
         """Read the store again, and update the finished steps and the steps in ``names``.
@@ -195,6 +206,7 @@ class Records:
             with self._changing:
                 self.unreceived -= {name}
                 record = None if name in unless_in else self._by_name.pop(name, None)
+                # If the wait had ended, its end number is forgotten, too.
                 if record and (order := self.orders.pop(name, 0)):
                     self._end_numbers.discard(order)
                     self.complete_through = min(self.complete_through, order - 1)
@@ -209,10 +221,11 @@ class Records:
         return self._by_name[record["name"]]
 
     def has_unreached(self, reached: Collection[str], received: Container[str]) -> bool:
-        """Return true if earlier attempts have reached other steps than these.
+        """Return true if earlier attempts have reached a step that is not in ``reached``, and so have come further.
 
-        A step that followed a failure does not count once a replay has repeated the failed step, and the function has
-        ``received`` its success.
+        There is one exception. Suppose that ``charge`` failed, the function then ran ``apologise``, and a replay has
+        repeated ``charge`` with success. The function may never reach ``apologise`` again, so that step does not count.
+        ``received`` has the names of the steps whose outcomes the function has received in this attempt.
         """
         # For each unreached step: the name of the failed step that it followed, or None.
         failures = (it.get("after_failure_of") for it in self._passed if it["name"] not in reached)
@@ -240,7 +253,7 @@ class Records:
     @property
     def has_end_numbers(self) -> bool:
         """True if the cluster has numbered the end of a step. Clusters before version 10 do not."""
-        return any(self.orders.copy().values())
+        return any(self.orders.copy().values())  # A copy, because another thread may add a step.
 
     def last_before(self, marker: Record | None) -> Record | None:
         """Return the step that earlier attempts have begun last, before a marker or at all."""

@@ -112,6 +112,7 @@ impl ResultWaiter<'_> {
     /// twice, when the cluster has dropped its work: either the cluster was too full for the result, or it has
     /// cancelled ("given up") the task because the session of this run had ended.
     async fn result_of(&self, mut task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
+        // A line that could not be turned into a command has no task to wait for.
         if let Some(why) = task.line.refusal.take() {
             return Ok(EndedLine { failure: Some(format!("cannot run: {why}")), task, ..EndedLine::default() });
         }
@@ -119,6 +120,7 @@ impl ResultWaiter<'_> {
         loop {
             let view = self.end_of(&task.id).await?;
             attempts += history::tries(&view);
+            // If the run is stopping, it has probably cancelled the task itself, and `check_running` returns an error.
             if view.state == TaskState::Cancelled {
                 self.submitter.check_running()?;
             }
@@ -141,6 +143,7 @@ impl ResultWaiter<'_> {
     /// Gives a line a new task.
     async fn replace(&self, task: &mut SubmittedLine) -> Result<(), Diagnostic> {
         self.submitter.open.lock().remove(&task.id);
+        // The old task's record is not needed any more, so the cluster may evict it.
         self.acknowledgements.add(&task.id);
         task.id = self.submitter.repeat(task).await?;
         Ok(())

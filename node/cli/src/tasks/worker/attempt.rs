@@ -1,14 +1,15 @@
 //! One attempt of `tenure worker exec`: its program, output, checkpoint and report.
 //!
 //! `tenure worker exec` is an external worker that runs a program for each task, and calls `run` for each attempt that
-//! it receives. To *hand back* an attempt is to tell the node that its task should run again, without reporting a
-//! failure. A *move* is the worker's change to another node (see `link`). An *outage* is a time in which the worker's
-//! lease has ended because it reaches no master. Only attempts with `--survive-outage` keep running then.
+//! it receives. Normally, `run` starts the program, forwards its output and checkpoints to the node, and reports its
+//! result. The rest of the file handles three complications:
 //!
-//! `link` is the worker's connection to its node, and `link.ttl` is the length of the lease. `link.settled()` waits
-//! until no move is in progress. `running` lists all attempts of this worker, and `stop` is cancelled when this attempt
-//! must stop. `reports` has what the program tells the worker while it runs: its output, its progress, and the task
-//! that it waits for.
+//! * The worker's node fails, and the worker *moves* to another one. `link` is its connection to the current node, and
+//!   `link.settled()` waits until no move is in progress.
+//! * The worker reaches no master for longer than its lease (`link.ttl`). During such an *outage*, only attempts with
+//!   `--survive-outage` keep running, and they must enforce their own time limits.
+//! * The attempt cannot start here, or keeps a draining worker from exiting. It is then *handed back*: the worker tells
+//!   the node that the task should run again, without reporting a failure.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -41,6 +42,8 @@ use crate::tasks::cut;
 /// It waits until the attempt's GPUs are free, and creates its files. While the program runs, its output, progress and
 /// checkpoint are sent to the node. Afterwards, the last checkpoint and output are sent, and then the result. An
 /// attempt that was stopped reports no failure, and one that keeps the worker from exiting is handed back.
+///
+/// `running` lists all attempts of this worker, and `stop` is cancelled when this attempt must stop.
 pub(super) async fn run(
     link: &WorkerLink,
     program: &Arc<Program>,
@@ -57,7 +60,8 @@ pub(super) async fn run(
         }
     }
 
-    // Create the attempt's files.
+    // Create the attempt's files: one for the checkpoint, and `reports`, through which the running program passes on
+    // its output, its progress, and the task that it waits for.
     let mut last_checkpoint =
         decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
     let file_inputs = (program.clone(), task.clone(), last_checkpoint.clone());
@@ -112,9 +116,12 @@ pub(super) async fn run(
             }
         }
     };
+    // Keep the node informed of the task that the program waits for, if any.
     let report_waits = waits::follow(|| reports.awaited(), |awaited| report_wait(link, task.fence, awaited));
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
     let (mut outcome, ..) = tokio::join!(run_program, send_updates, program_exited.run_until_cancelled(report_waits));
+
+    // The program has ended, so its resources are free, although its result is not reported yet.
     running.note_exit(task.fence);
     if time_limit_exceeded.is_cancelled() {
         outcome = Err(timed_out(task, time_limit, outcome.err().unwrap_or_default()));

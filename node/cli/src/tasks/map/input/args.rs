@@ -70,6 +70,8 @@ impl InputArgs {
     /// Returns the dialect of the input, if it is a table.
     pub(super) fn dialect(&self) -> Option<TableDialect> {
         let separator = self.colsep.or(self.tsv.then_some(b'\t'));
+        // In CSV, quotes certainly enclose cells. In other tables that is only assumed, so a quoted cell that looks
+        // like several rows is an error.
         let quoting = match (self.csv, self.no_quotes) {
             (true, _) => Quoting::Certain,
             (false, false) => Quoting::Assumed,
@@ -83,6 +85,7 @@ impl InputArgs {
         })
     }
 
+    /// Returns the placeholders that the command may use: `{city}`, `{2}`, parts of a path, or only `{}`.
     pub(super) fn syntax(&self) -> Syntax {
         match self.dialect() {
             Some(_) if self.header => Syntax::Names,
