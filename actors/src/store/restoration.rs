@@ -69,7 +69,8 @@ impl Restoration {
         }
     }
 
-    /// Does the same as [`restore`], with the files that were added.
+    /// Writes the first state of the new cluster, and moves it into place together with the files that were added. The
+    /// parameters are the same as for [`restore`].
     ///
     /// # Errors
     ///
@@ -85,9 +86,12 @@ impl Restoration {
         self.claim()?;
         // From here on, `drop` must keep the archive's files: even after an error, there may be a log that needs them.
         self.written.clear();
+        // This second call only borrows the directory again.
         let directory = self.claim()?;
         let archive = directory.file(ARCHIVE_DRAFT).join(ARCHIVE);
+        // The data with which the only voter of the new cluster starts, and the cluster version of that cluster.
         let (durable, version) = (saved.succeeded_by(new, unix_ms), saved.state().successor_version());
+        // `begin_anew` installs the new files atomically, and returns the directory to which it has moved the old ones.
         let aside = begin_anew(directory, (durable, version), Some(&*archive).filter(|it| it.exists()), name, unix_ms)?;
         // There were no old files. An empty directory that stays does no harm.
         let _ = fs::remove_dir(aside);
@@ -96,6 +100,7 @@ impl Restoration {
 
     fn write(&mut self, name: FileName, content: &[u8]) -> Result<(), RestoreError> {
         let directory = self.claim()?;
+        // Write into the `archive` that the operator has provided, or else into the temporary directory.
         let parent =
             if directory.file(ARCHIVE).exists() { directory.path().to_owned() } else { directory.file(ARCHIVE_DRAFT) };
         self.written.push(name);
@@ -133,7 +138,7 @@ impl Drop for Restoration {
 }
 
 /// Creates the data directory of a new cluster with this name, in which `saved` is the first state. The directory must
-/// be empty or missing. `unix_ms` is the wall clock.
+/// be empty or missing. `new` has the ids of the new cluster and of its only node. `unix_ms` is the wall clock.
 ///
 /// # Errors
 ///

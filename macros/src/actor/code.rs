@@ -1,10 +1,17 @@
 //! Generates the code that `#[actor]` adds to the `impl` block of a durable actor. The code carries the spans of the
 //! user's types, so that the compiler reports errors there.
 //!
-//! A message holds the name of a method and its arguments, for which each method gets a struct. The generated
-//! `DurableActor::handle` matches on the name and calls the method. Three generated types build such messages: the
-//! *handle* for clients, the *sender* for actors and timers, and the *answers* type for methods that receive the
-//! response to an earlier call. `conditions` are a method's `#[cfg]` attributes, which all of its code repeats.
+//! A message holds the name of a method and its arguments. For an actor named `Cart` with the method
+//! `pub fn add(&self, state: &mut Items, item: String)`, the macro generates:
+//!
+//! * the struct `__arguments_of_add { item: String }`, which travels in the message;
+//! * an arm `"add" => …` in `DurableActor::handle`, which decodes the arguments and calls the method;
+//! * `CartHandle::add(item)`, with which a client builds such a message;
+//! * `CartSender::add(item)`, with which an actor or a timer does the same.
+//!
+//! A third type, `CartAnswers`, has a function for each method that receives the response to an earlier call. A
+//! method's `reach` says who may call it, and so decides which of the three types get a function for it. Its
+//! `conditions` are its `#[cfg]` attributes, which all of its code repeats.
 //!
 //! `ActorImpl::code` assembles the result. Each method contributes its `declarations`, an `arm` of the match, and a
 //! function for the handle (`call`), the sender (`send`) or the answers type (`await_answer`). In the generated code,
@@ -116,6 +123,7 @@ impl ParsedMethod {
         let names: Vec<_> = self.arguments().map(|it| format!("\"{}\": …", it.name.unraw())).collect();
         let (arguments_struct, expected) = (self.arguments_struct(), format!("{{{}}}", names.join(", ")));
         let check = (!self.can_fail()).then(|| {
+            // `Returned::<T>::IS_PLAIN` is false exactly if `T` is a `Result`, under whatever name.
             quote_spanned! { at(returned.span()) =>
                 #(#conditions)*
                 const _: () = ::core::assert!(
@@ -214,7 +222,9 @@ impl ParsedMethod {
         quote! { __tenure::Invocation::new(#json_name, #has_arguments.then_some(#arguments_struct { #(#names),* })) }
     }
 
-    /// Returns the path to the `MethodResult` of this method.
+    /// Returns `<Result<T, E> as MethodResult<…>>` for this method. That trait has the types `Value` and `Error` that a
+    /// caller sees, and the function `into_reply`. It has one implementation for `anyhow::Error` and one for
+    /// serializable errors, and the constant `IS_ANYHOW` selects between them.
     fn result(&self) -> TokenStream {
         let returned = &self.returned;
         let result = if self.can_fail() {

@@ -1,7 +1,11 @@
 //! Runs a workload beside a schedule of faults, on a test cluster that runs in this process or in child processes.
 //!
 //! The schedule has a thread of its own, because a workload may block the test's thread in a call to a frozen node.
-//! That thread owns the cluster until the run ends.
+//! That thread owns the cluster until the run ends. The two threads end a run in three steps:
+//!
+//! 1. When the last fault has healed, the schedule sets `is_over`.
+//! 2. The workload finishes its current call, and then drops `end_workload`, for which the schedule waits.
+//! 3. The schedule sends its result through `report`, and the test's thread receives it as `verdict`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +30,7 @@ pub(super) async fn run<T: Target + Send + 'static>(
     let ((report, mut verdict), (cancel, cancelled)) = (oneshot::channel(), oneshot::channel());
     let (end_workload, workload_ended) = oneshot::channel::<()>();
     let is_over_flag = is_over.clone();
+    // The timeline is the log of the faults. It is told which call of the workload is running.
     timeline.set_call(0);
     let thread = std::thread::spawn(move || {
         harness::runtime().block_on(async {
@@ -36,6 +41,7 @@ pub(super) async fn run<T: Target + Send + 'static>(
         });
         cluster
     });
+    // However this future ends, the guard stops the thread and gives the cluster back.
     let _schedule = ScheduleThread(Some((thread, cancel, give_back)));
     let work = async {
         for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {

@@ -13,8 +13,9 @@
 //! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
 //!
 //! A *failing kind* is a task type that the worker reports as failing. A *share* is a number of slots that only certain
-//! kinds may use (see `shares`). The *numbered fields* are the facts that later releases have added to `WorkerOffer`.
-//! The field `label` is the name of the node, and is unrelated to `labels`.
+//! kinds may use (see `shares`), and kinds with the same `NUMBER` use the same slots. The *numbered fields* are the
+//! facts that later releases have added to `WorkerOffer`. The field `label` is the name of the node, and is unrelated
+//! to `labels`.
 //!
 //! `old_labels` writes the facts as labels, and the conversion from [`Offer`] to [`WorkerOffer`] parses them. Labels
 //! are used because a node sends its offer before it knows the version of the cluster. A master of any release records
@@ -199,6 +200,7 @@ impl From<Offer> for WorkerOffer {
         // Such a label is also kept as it is, below.
         let mut offer = Self { label, slots, kinds, build: Build::from_labels(&labels), ..Self::default() };
         for (name, value) in labels {
+            // A numbered field that this release does not know is not set, and stays a label.
             if parse_field(&name, &value).is_some_and(|(number, bytes)| offer.set_field(number, &bytes)) {
                 continue;
             }
@@ -215,6 +217,7 @@ impl From<Offer> for WorkerOffer {
             } else if let Some((resource, amount)) = parse_amount(PARENTS_PREFIX, &name, &value) {
                 offer.held_by_parents.set(resource, amount);
             } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
+                // Everything else stays a label, except for a build label that `old_labels` would write back exactly.
                 offer.labels.insert(name, value);
             }
         }
@@ -233,14 +236,16 @@ impl Query {
     /// build.
     ///
     /// A client asks this before it knows the cluster version, and a node drops a query that it does not know. So this
-    /// is a query of the first version. The value `u64::MAX` marks it. An earlier release takes that for an outdated
-    /// `NodeView::sum`, and answers immediately with all nodes.
+    /// reuses `AwaitNodes`, a query of the first version, which waits until the hash of all nodes (`NodeView::sum`)
+    /// differs from `known`. The value `u64::MAX` marks the special use. An earlier release takes that for an outdated
+    /// hash, and answers immediately with all nodes.
     pub const OLDEST_NODE: Self = Self::AwaitNodes { known: u64::MAX };
 }
 
 impl State {
     /// Answers [`Query::OLDEST_NODE`].
     pub(crate) fn oldest_node(&self) -> Vec<WorkerView> {
+        // External workers (`outside`) have sessions, too, but are not nodes.
         let nodes = || self.nodes.sessions().iter().filter(|(_, it)| it.holder.outside.is_none());
         // No node's build is older than the cluster version, so the search usually ends with the first one.
         let oldest = nodes().find(|(_, it)| it.holder.offer.speaks() <= self.version);
@@ -297,6 +302,8 @@ impl Share {
 fn share_label((number, slots): (u32, u32)) -> String {
     format!("{number} {slots}")
 }
+
+// Each of the following parsers accepts a label only if writing the parsed value gives the same label again.
 
 fn parse_share(label: &str) -> Option<(u32, u32)> {
     let (number, slots) = label.split_once(' ')?;

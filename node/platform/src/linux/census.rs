@@ -35,6 +35,7 @@ use crate::ProcessMark;
 
 /// Returns the running processes of a session. The list may also have the ids of their threads.
 pub(super) fn members(session: Pid) -> Vec<Pid> {
+    // This iterator is lazy. It notes the last id here, and later yields the ids that were assigned in the meantime.
     let ids_during_search = ids_from_now_on(last_id);
     let candidates = STARTS
         .candidates(session, last_id)
@@ -42,7 +43,7 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
     let members: BTreeSet<Pid> = BTreeSet::from_iter(candidates)
         .into_iter()
         .chain(ids_during_search)
-        // The id of a session is the process id of its leader.
+        // Skip the leader, whose process id is the id of the session, if a cheap test shows that it has ended.
         .filter(|&id| id != session || !is_ended_child(id))
         // A process that `/proc` hides counts as running. The leader is an exception, because it stays a zombie until
         // its parent reaps it.
@@ -59,8 +60,10 @@ pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, V
     let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
     let mut marks = BTreeSet::from_iter(mark);
     let marked = mark.into_iter().flat_map(marked_sessions);
+    // This is a stack, so `session` is visited first. `seen` and `marks` ensure that nothing is followed twice.
     let mut unvisited: Vec<Pid> = marked.filter(|inner| seen.insert(*inner)).chain([session]).collect();
     while let Some(session) = unvisited.pop().filter(|_| found.len() < SESSIONS_MAX) {
+        // `/proc` lists children by thread, so collect the threads of all members.
         let (members, mut threads) = (members(session), BTreeSet::new());
         for &member in &members {
             // A member may be a thread of a process whose threads are already listed.
@@ -68,6 +71,8 @@ pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, V
                 threads.extend(proc::threads(member));
             }
         }
+
+        // Continue with the sessions of their children, and with the sessions that have a new mark of a member.
         let sessions = threads.into_iter().flat_map(proc::children_of).filter_map(|child| getsid(Some(child)).ok());
         let member_marks = members.iter().filter(|_| mark.is_some()).filter_map(|&member| mark_of(member));
         let marked = member_marks.filter(|other| marks.insert(*other)).flat_map(marked_sessions);
@@ -132,6 +137,7 @@ fn with_census(search: impl FnOnce(&mut Census, Option<i32>) -> Vec<Pid>) -> Vec
     static CENSUS: Mutex<Option<Census>> = Mutex::new(None);
     let mut shared = CENSUS.lock();
     let mut last = last_id();
+    // Discard the census if it is too old, or if the ids that were assigned since cannot all be tested.
     shared.take_if(|census| census.taken.elapsed() > AGE_MAX || census.newer(last).is_none());
     let census = shared.get_or_insert_with(|| {
         let census = Census::take(last);
@@ -163,7 +169,7 @@ impl Census {
     fn candidates(&self, session: Pid, last: Option<i32>) -> Vec<Pid> {
         let mut ids: Vec<Pid> = self.sessions.iter().filter(|(_, its)| *its == session).map(|(id, _)| *id).collect();
         if let Some(newer) = self.newer(last) {
-            // The ids have not wrapped around since a new session began, so its leader has the lowest one.
+            // If the session began after the census, its leader has its lowest id, so the ids below need no test.
             let is_new = ids.is_empty() && newer.contains(&session.as_raw());
             let first = if is_new { session.as_raw() } else { *newer.start() };
             ids.extend((first..=*newer.end()).map(Pid::from_raw));

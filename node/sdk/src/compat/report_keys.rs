@@ -1,8 +1,13 @@
 //! Reports of attempts in old clusters, which store them in ordinary keys and do not check their fencing tokens. This
 //! applies to checkpoints and progress in version 3, and to the output of a cancelled command up to version 7.
 //!
-//! A *report* is data that an attempt stores while it runs. Callers first ask `are_used` or `hold_outputs` whether the
-//! cluster is that old. The *effects* of an attempt are the changes to keys that are committed with its result.
+//! A *report* is data that an attempt stores while it runs. Suppose that a handler saves a checkpoint. The SDK first
+//! asks `report_keys::are_used` whether the cluster is that old, and if so, calls `store_checkpoint`, which writes a
+//! key with a TTL. For outputs, the question is `report_keys::hold_outputs`: do these keys hold the outputs?
+//!
+//! The file covers progress, checkpoints and outputs, in this order. It asks for the cluster version in two ways.
+//! `Client::has_reached` is true only if the cluster has certainly reached a version. `Client::speaks` also relies on
+//! the builds of the nodes, if they are too old to report the cluster version.
 
 use std::time::Duration;
 
@@ -72,6 +77,7 @@ pub(crate) async fn are_used(client: &Client) -> Result<bool, Error> {
 pub(crate) async fn store_checkpoint(cx: &TaskCx, state: Bytes) -> Result<(), Error> {
     // An old cluster accepts the write even from an attempt that was replaced, so the attempt checks that itself.
     if cx.is_cancelled() {
+        // Zero stands for "no holder", because the attempt does not know the fencing token of its successor.
         return Err(Error::NotHeld { current: Fence(0) });
     }
     cx.client().kv().put(checkpoint_key(cx.task()), state).ttl(CHECKPOINT_KEPT).await.map(drop)
@@ -82,7 +88,7 @@ pub(crate) async fn checkpoint_query(client: &Client, task: TaskId) -> Result<Qu
     Ok(if client.has_reached(Version::V4).await? { Query::Checkpoint(task) } else { Query::Get(checkpoint_key(task)) })
 }
 
-/// Adds the removal of the checkpoint's key to the effects, because it may have been written before version 4.
+/// Deletes the checkpoint's key together with the attempt's result. The key may have been written before version 4.
 pub(crate) fn remove_checkpoint(effects: &Effects, task: TaskId) {
     // If the attempt has reached the limit of its effects, the checkpoint stays until it expires.
     let _ = effects.delete(checkpoint_key(task));

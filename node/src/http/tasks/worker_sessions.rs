@@ -1,13 +1,17 @@
 //! The routes `/v1/workers`: the registration of an external worker, its move to another node, and the list of all
 //! workers.
 //!
-//! To *move*, a worker registers at another node with `resume`, and keeps its session and its running attempts. The
-//! response has two ids: `worker` is the secret one for further requests, and `id` is the public one.
+//! An external worker begins by posting its task types and slots, which `register` handles. The response has two ids:
+//! `worker` is the secret one for further requests, and `id` is the public one. Its fields `knows_*` tell the worker
+//! which features it may use at this node.
 //!
-//! The fields `knows_*` of the response tell the worker which features it may use at this node. The module `admission`
-//! checks the permissions of the request's token, and `compat` asks whether the cluster version has a feature.
-//! `state.answer` awaits a call to the cluster, and converts its error for the response. In the names of types,
-//! *outside* means an external worker.
+//! If its node fails, the worker *moves*: it registers at another node with the field `resume`, and keeps its session
+//! and its running attempts. The new node knows nothing of these attempts, so `look_up_move` reads them from the
+//! cluster.
+//!
+//! The module `admission` checks the permissions of the request's token, and `compat` asks whether the cluster version
+//! has a feature. `state.answer` awaits a call to the cluster, and converts its error for the response. In the names of
+//! types, *outside* means an external worker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -122,8 +126,8 @@ async fn register(
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
     let request = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
 
-    // If this wait is abandoned, the worker's session ends because the worker stays silent. A worker that has moved may
-    // still run its attempts until then.
+    // Wait until the registration has succeeded. If this wait is abandoned, the worker never gets the response and
+    // stays silent, so its session expires. A worker that has moved may still run its attempts until then.
     let (secret_id, granted_ttl) = tokio::select! {
         biased;
         registered = state.in_time(&headers, state.node.http_workers().register(request)) => registered?,
@@ -191,10 +195,14 @@ async fn look_up_move(client: &Client, resumed: ResumedWorker) -> Result<Option<
     let worker = worker_id(&id, admission::token());
     let found: Option<OutsideAttempts> = client.read(Query::OutsideAttempts(worker)).await?.try_into()?;
     let Some(OutsideAttempts { session, mut attempts }) = found else { return Ok(None) };
-    // The time for which each attempt has run so far, by its fencing token.
+
+    // Keep the attempts that the cluster and the worker both list.
+    // `ran` has the time for which each attempt has run so far, by its fencing token.
     let mut ran: BTreeMap<Fence, Duration> =
         claimed.iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();
     attempts.retain(|(_, fence)| ran.contains_key(fence));
+
+    // Rebuild their grants from the definitions of the tasks. The worker has the inputs already, so they stay empty.
     let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
     let mut held = Vec::new();
     for ((attempt, fence), described) in attempts.into_iter().zip(client.describe(&tasks).await?) {
@@ -207,6 +215,8 @@ async fn look_up_move(client: &Client, resumed: ResumedWorker) -> Result<Option<
             options,
         ));
     }
+
+    // Keep the running times and the GPUs only for the attempts that are left.
     ran = held.iter().filter_map(|(grant, _)| ran.remove_entry(&grant.fence)).collect();
     let gpu_ids = brought_gpus(&held, claimed).map_err(Error::Invalid)?;
     let moved = Moved { session, held, gpu_ids, last_fence: Fence(last_fence) };

@@ -1,24 +1,24 @@
-//! Overtaking: the decision whether a task may start ahead of larger tasks that found no worker in the same placement.
-//!
-//! A *placement* is one pass in which the master goes through the waiting tasks in order and picks workers. `next` is
-//! the task whose turn it is, and a *larger* task is one that came before it and found no worker. To *earmark* a worker
-//! is to reserve its resources for one task as they become free (see `earmarks`).
+//! Overtaking: decides whether a task may start ahead of a larger task that has found no worker.
 //!
 //! Suppose that an older task needs 8 CPUs and finds no worker, and the next task needs only 1 CPU, which is free. If
-//! the smaller task would take resources that a larger task lacks, the larger task earmarks the worker instead (M3 in
-//! `docs/internals/rules.md`). So no resource is kept idle unless a task is about to be overtaken.
+//! small tasks always took the CPUs that become free, the large task would never start. So if the smaller task would
+//! take resources that the larger task lacks, the larger task *earmarks* the worker instead: it reserves resources
+//! there as they become free, until it has *collected* enough (M3 in `docs/internals/rules.md`). No resource is kept
+//! idle unless a task is about to be overtaken.
 //!
-//! A tenant gets no earmark for more than its share. Otherwise its large tasks would drive out the small tasks of other
-//! tenants.
+//! A *placement* is one pass in which the master goes through the waiting tasks in order and picks workers. `next` is
+//! the task whose turn it is, and a *larger* task is one that came before it and found no worker. Each placement has
+//! one `Overtaking`, and calls three methods:
 //!
-//! In a job with a concurrency limit, a larger member also reserves a *place*: one of the concurrent attempts that the
-//! limit allows. Otherwise the job could be at its limit whenever a worker has enough free resources.
+//! * `pass` records a task that has found no worker.
+//! * `is_job_taken` protects the larger members of a job with a concurrency limit. Each of them reserves a *place*:
+//!   one of the concurrent attempts that the limit allows. Otherwise the job's small members could keep it at its limit
+//!   whenever a worker has enough free resources.
+//! * `prevent` is called once a worker is picked for `next`, and makes the earmark. A tenant gets no earmark for more
+//!   than its fair share. Otherwise its large tasks would drive out the small tasks of other tenants.
 //!
-//! The placement calls `pass` for a task that has found no worker, `is_job_taken` to check the places of a job, and
-//! `prevent` once it has picked a worker for `next`. `Candidates` has the workers with the capacity that this placement
-//! has left. A task's `class` has its requirements, which it shares with similar tasks. A task *collects* resources
-//! when it waits at an earmarked worker until enough of them are free. A *waiting parent* is an attempt that keeps its
-//! resources while it waits for its children.
+//! `Candidates` has the workers and the jobs, with the capacity that this placement has left. A task's `class` has its
+//! requirements, which it shares with similar tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,8 @@ use crate::types::{JobId, NodeId, TaskId};
 /// The tasks that one placement has passed over, and its new earmarks.
 #[derive(Default)]
 pub(in crate::master) struct Overtaking<'a> {
-    /// The first task of each worker search that found no worker, in the order of the placement.
+    /// The tasks that found no worker, in the order of the placement. Of several tasks that share one search for a
+    /// worker, only the first is listed.
     passed: Vec<NextTask<'a>>,
     /// The new earmarks, each with its worker, its task and the reserved amounts.
     pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
@@ -60,10 +61,10 @@ impl<'a> Overtaking<'a> {
         if places_left == 0 || !cluster.live_tasks.is_limited(job) {
             return false;
         }
+        // The larger members of this job: those that this placement has passed over, and those that have an earmark.
         let passed =
             self.passed.iter().filter(|passed| passed.class.requirements.job == Some(job) && !passed.yields_to(next));
         let earmarked = cluster.workers.earmarks().of_job(job).map(|task| (task.id, &task.requirements));
-        // The larger members of this job: those that this placement has passed over, and those that have an earmark.
         let larger: BTreeMap<_, _> =
             passed.map(|passed| (passed.task, passed.class.requirements)).chain(earmarked).collect();
         if larger.len() < places_left || larger.contains_key(&next.task) {
@@ -92,29 +93,32 @@ impl<'a> Overtaking<'a> {
             return false;
         }
         let offer = cluster.workers.offers().offer(node).expect("the worker was picked");
-        // If waiting parents hold what the larger task lacks, its earmark must let their children run. It would then
-        // stop `next` only if `next` has no parent, which is the depth `TOP`.
+        // An earmark is useless unless it stops `next`. A parent keeps its resources while it waits for its children.
+        // If the larger task needs these resources, its earmark must let children run, or the parent would never end.
+        // It then stops `next` only if `next` has no parent, which is the depth `TOP`.
         let would_block_next =
             |larger: &Resources| next.class.requirements.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
             let (id, priority, requirements) = (passed.task, passed.priority, passed.class.requirements);
             let worker = candidates.examine(node);
+            // The amounts that must be free for the larger task. They may include a margin for waiting parents.
             let wanted = worker.resource_holders.with_margin(requirements);
-            // The larger task earmarks the worker if all of these hold, in the order of the clauses:
-            // * The worker is large enough for it, and `next` would take a resource that it needs.
-            // * It could start here once attempts have ended, and its earmark would stop `next`.
-            // * Its job lets one more member start.
-            // * It has no earmark from this placement, and may have one more worker than it has.
-            // * Its submitter or tenant does not have its fair share already, compared with the one of `next`.
-            // * Earlier failures (`blame`) do not bar it from this worker or its free GPUs.
+
+            // The larger task earmarks the worker if all of the following holds. The worker is large enough for it.
             if offer.resources.covers(&requirements.resources)
+                // The free amount of some resource is not enough for both tasks.
                 && worker.spare.is_contested(&worker.free, (id, wanted.as_ref()), next.class.requirements)
+                // The larger task could start here once enough attempts have ended.
                 && cluster.can_collect(node, requirements)
                 && would_block_next(&wanted.resources)
+                // Its job, if it has one, lets one more member start.
                 && candidates.jobs.has(requirements.job)
                 && !self.earmarking_tasks.contains(&id)
+                // If it has earmarked other workers, it has waited long enough to get one more.
                 && cluster.workers.earmarks().may_add(id, node, cluster.now)
+                // Its submitter or tenant does not have its fair share already, compared with the one of `next`.
                 && !(passed.is_rival_of(next) && shares.has_enough(requirements, next.class.requirements))
+                // Earlier failures of similar tasks (`blame`) do not bar it from this worker or its free GPUs.
                 && let Some(larger) = PlacementRequest::new(passed.class, Some(node), candidates)
                 && larger.blame.may_collect(candidates.examine(node))
             {

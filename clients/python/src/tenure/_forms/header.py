@@ -8,7 +8,9 @@ where it must be ignored.
 
 A *seal* may follow the names. It is a JSON object with the :mod:`.claims` of the caller (its statements about how the
 arguments match their annotations), and a checksum of the input. An operator can replace the input but not the header,
-and the checksum then shows that the header is outdated.
+and the checksum then shows that the header is outdated. With the shortest seal, the header above becomes
+``purge(-, -, dry_run, {"input":"3610a686"})``. A caller that has submitted the task by the name of its type does not
+know the annotations, and writes ``"by_name":true`` instead of claims.
 
 The seal has no header of its own, because workers of earlier releases hide only ``tenure-names`` from the application,
 and need it to recognise a call from Python. They take the seal for the name of an argument that the call lacks.
@@ -45,7 +47,7 @@ class Header(NamedTuple):
         """
         if not self.seal:
             return self.names, None
-        if self.seal == seal_for(payload, {}):
+        if self.seal == seal_for(payload, {}):  # A seal without claims needs no parsing.
             return self.names, {}
         claims = json.loads(self.seal)
         if claims.pop("input", None) != checksum(payload):
@@ -72,7 +74,8 @@ def checksum(data: bytes) -> str:
 def headers_for(kind: str, names: Names, seal: str = "", seal_place: int = 0) -> dict[str, str]:
     """Return the header for these names and this seal, if there are any.
 
-    ``seal_place`` is the position in the list of names at which the seal is written. No argument may have it.
+    ``seal_place`` is the position in the list of names at which the seal is written, and the list is padded with ``-``
+    up to it. It must be beyond the last argument, or an older worker would take the seal for that argument's name.
     """
     entries = [UNNAMED] * (seal_place if seal else max(names, default=-1) + 1)
     for position, name in names.items():
@@ -84,6 +87,7 @@ def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
     """Find and parse this header among the headers of a task of the type ``kind``."""
     if HEADER not in headers:
         return None
+    # The format is `KIND(NAME, NAME, SEAL)`, and the seal begins at the first brace in the list.
     named_kind, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
     listed, brace, seal = listed.partition("{")
     names = {position: name for position, name in enumerate(listed.split(", ")) if name not in (UNNAMED, "")}

@@ -1,15 +1,27 @@
 """Detects changed named tuples and numeric enums, whose values are sent by position or number instead of by name.
 
-Suppose that a deployment inserts a field into a named tuple, or a member into an enum that uses ``auto()``. The later
-ones shift, and the input of a waiting task silently means something else. So the :mod:`.claims` carry the names, and
-the receiver refuses a call whose positions mean something else in its code. A field or member that has only been
-renamed causes a warning.
+Suppose that a task is submitted with ``Color.RED``, which is sent as ``1``. A deployment then inserts a member before
+``RED`` into this enum, which uses ``auto()``, and the input of the waiting task silently means another colour. A field
+that is inserted into a named tuple has the same effect. So the caller sends the names beside the input, in a dictionary
+called the *claims* (see :mod:`.claims`)::
 
-The caller uses :func:`claim_positions` when it encodes the arguments, and the receiver uses :func:`check_positions`.
-``annotated`` always has the classes that the annotations of the function's parameters name, in this process.
+    {
+        "enums": {"app:Color": {"members": {"RED": 1}, "checksum": "...", "is_annotated": True}},
+        "tuples": {"app:Point": {"fields": ["x", "y"], "is_annotated": True}},
+        "places": {"0": {"app:Color": ["RED"]}, "1": {"app:Point": []}},
+    }
 
-A deployment may also annotate one argument or field with another class, and keep the old class for other uses. So the
-claims say which argument or field holds which class: see :func:`claim_held_classes` and :func:`check_held_classes`.
+The receiver refuses a call whose numbers or positions mean something else in its code. A field or member that has only
+been renamed causes a warning, which is added to the list ``remarks``. There are two pairs of functions:
+
+* The caller's :func:`claim_positions` writes ``enums`` and ``tuples``. The receiver's :func:`check_positions` compares
+  each class with its own version of that class. ``checksum`` covers the names of all members of an enum.
+* The caller's :func:`claim_held_classes` writes ``places``, which says which argument or field holds which class. The
+  receiver's :func:`check_held_classes` needs it if a deployment has annotated one argument with another class, and has
+  kept the old class unchanged for other uses.
+
+The parameter ``annotated`` always has the classes to which the annotations of the task function lead in this process.
+``is_annotated`` says whether a class was among them at the caller.
 """
 
 from __future__ import annotations
@@ -36,13 +48,14 @@ class AnnotatedValue(NamedTuple):
 
 
 def claim_positions(objects: Objects, annotated: Collection[type], claims: Claims) -> None:
-    """Add the names for the members and the tuples of a call to its claims."""
+    """Add ``enums`` and ``tuples`` to the claims. ``objects`` has the enum members and tuple classes in the input."""
     for member in objects.members.values():
         cls = type(member)
         if (members := _numbered(member)) and _may_differ_at_receiver(cls, annotated):
             new = EnumClaim(members={}, checksum=_checksum(cls.__members__), is_annotated=cls in annotated)
             claims.setdefault("enums", {}).setdefault(name_of(cls), new)["members"].update(members)
     for sent in objects.tuples:
+        # If the value is of a subclass of an annotated named tuple, the claim names the annotated class.
         named_tuple: Any = next((base for base in sent.__mro__ if base in annotated and is_named_tuple(base)), sent)
         if _may_differ_at_receiver(named_tuple, annotated):
             claim = TupleClaim(fields=[*named_tuple._fields], is_annotated=named_tuple in annotated)
@@ -65,6 +78,7 @@ def claim_held_classes(values: Iterable[AnnotatedValue], claims: Claims) -> None
     claimed = {*claims.get("enums", ()), *claims.get("tuples", ())}
     for key, classes, value in values:
         for cls in (it for it in classes if name_of(it) in claimed):
+            # `parts_of` yields the value and everything that is nested in it, such as the items of a list.
             if parts := [part for part in parts_of(value) if isinstance(part, cls)]:
                 held = claims.setdefault("places", {}).setdefault(key, {})
                 members = (name for part in parts if isinstance(part, Enum) for name in _numbered(part))
@@ -89,7 +103,10 @@ def check_held_classes(values: Iterable[AnnotatedValue], claims: Claims, remarks
 
 
 def _closest(classes: list[type], names: Collection[str], names_of: Callable[[Any], Collection[str]]) -> list[type]:
-    """Return the classes that have one of these members or fields, or else all classes that have any."""
+    """Return the classes that have a member or field in ``names``.
+
+    If there are none, return all enums or all named tuples among the classes, depending on ``names_of``.
+    """
     return [cls for cls in classes if {*names} & {*names_of(cls)}] or [cls for cls in classes if names_of(cls)]
 
 
@@ -100,7 +117,7 @@ def _numbered(member: Enum) -> dict[str, int]:
         return {}
     if not isinstance(member, Flag):
         return {member.name: value} if member.name in members else {}
-    # The members that are no aliases and have at most one bit.
+    # Leave out aliases and combinations of flags. `n & (n - 1)` is zero if `n` has at most one bit set.
     bits = {name: it.value for name, it in members.items() if it.name == name and it.value & (it.value - 1) == 0}
     return {name: bit for name, bit in bits.items() if bit & value}
 
@@ -127,6 +144,7 @@ def _counterparts(
     named it, and it shares one of the ``names``.
     """
     candidates = [cls for cls in annotated if names_of(cls)]
+    # Prefer a class with the same full name, then one that has only changed its module, and then a renamed one.
     if same := [cls for cls in candidates if name_of(cls) == name]:
         return same
     if (own := imported_class(name)) and names_of(own):
@@ -137,7 +155,7 @@ def _counterparts(
 
 
 def _check_any(check: Callable[[Any, Any], Remarks], claim: object, classes: list[type], remarks: Remarks) -> None:
-    """Raise the error for the first class, unless one of the classes agrees with a claim."""
+    """Add the warnings of the first class that passes ``check``. If all classes fail, raise the first error."""
     errors = []
     for cls in classes:
         try:
@@ -150,8 +168,9 @@ def _check_any(check: Callable[[Any, Any], Remarks], claim: object, classes: lis
 
 
 def _check_enum(claim: EnumClaim, cls: Any) -> Remarks:
+    """Raise an error if a sent number means another member in ``cls``. Return warnings about renamed members."""
     own: Mapping[str, Enum] = cls.__members__
-    renamed = {}
+    renamed = {}  # The caller's name for each member that has another name here.
     for name, value in claim["members"].items():
         # The messages name no member of the call, because some clients may read failures but not inputs.
         if name in own and own[name].value != value:
@@ -165,6 +184,7 @@ def _check_enum(claim: EnumClaim, cls: Any) -> Remarks:
 
 
 def _check_tuple(claim: TupleClaim, cls: Any) -> Remarks:
+    """Raise an error if a sent field has another position in ``cls``. Return warnings about renamed fields."""
     sent, own = claim["fields"], cls._fields
     if any(name in own and own.index(name) != index for index, name in enumerate(sent)):
         raise ValueError(

@@ -5,8 +5,10 @@ limit counts from the last progress, which is a byte that arrives at either end.
 request immediately, and forward it slowly. For such a request, a sign of life on another connection counts, too. The
 ``tenure`` command follows the same rules.
 
-``_time_left`` has the whole rule. The deadline is ``limit`` plus the time ``gained`` by progress, or the later time
-``_extended_to`` if the node has shown that it reaches the master. ``_call_with_limit`` waits in short intervals, and
+A ``Line`` serves one exchange of a request and its response, and counts all times from the start of that exchange.
+``_time_left`` has the whole rule. The deadline is ``limit`` plus the time ``gained`` by progress. With a limit of 5 s
+and a large upload whose last byte moved after 40 s, the deadline is at 45 s. If the node has shown that it reaches the
+master, the later deadline ``_extended_to`` may apply instead. ``_call_with_limit`` waits in short intervals, and
 between them ``_check_progress`` updates these values.
 """
 
@@ -101,14 +103,17 @@ class Line:
         before, self._queued = self._queued, _unacknowledged(self._connection)
         if before not in (None, self._queued):
             self._progress_at = self._elapsed()
+
+        # A proxy may still be forwarding the request if a slow one would need this long for its size, and the last
+        # progress is recent enough. Then the node is probed once a quarter of the limit has passed.
         left = self._time_left()
-        # A proxy may still be forwarding a large request. Then the node is probed once a quarter of the limit has
-        # passed.
         may_be_buffered = self._elapsed() < min(self._to_send // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
         if may_be_buffered and 0 < left <= 0.75 * self._limit and self._is_alive(left):
             self._alive_at = self._elapsed()
+
+        # After half of the limit, a node that reaches the master gets more time, unless the deadline is already at
+        # `longest`. After one failed check, the node is not asked again.
         left = self._time_left()
-        # After half of the limit, a node that reaches the master gets more time, unless `longest` is reached.
         is_check_due = 0 < left <= self._limit / 2 and self._elapsed() + left < self._longest - 0.001
         if self._has_master and is_check_due and not self._queued:
             if self._has_master(left):

@@ -1,34 +1,31 @@
-"""The work of a supervisor under one registration: its polls, its lease and its moves.
+"""The main loop of a Python worker: it fetches attempts from a node, and renews the lease that lets it run them.
 
-The supervisor is the part of a Python worker that talks to the cluster, and a *registration* is its session there. The
-*pool* holds the child processes or threads that run the functions. A *run* is an attempt in this worker, and its
-fencing token (*fence*) identifies it. Four threads share the work:
+A worker registers at one node, which gives it a session and a lease of ``ttl`` seconds. It then sends two streams of
+requests. *Polls* fetch attempts for the free slots of the *pool*, the child processes or threads that run the task
+functions. *Heartbeats* renew the lease, and bring the node's orders to stop attempts. A ``Registration`` does both for
+one session. Each attempt is represented by a ``Run``, and identified by its fencing token (``fence``).
 
-* ``serve`` sends *polls*, which fetch attempts for the free slots of the pool: ``_poll`` calls ``_send_poll``, which
-  calls ``_start``, or ``_recover`` after an error.
-* ``_maintain_lease`` sends *heartbeats*, which renew the lease and bring the orders to stop attempts. It calls
-  ``_send_heartbeats`` while there is a lease, and ``_survive_outage`` afterwards. Both may call ``_move``.
-* ``_await_stop`` begins the *drain* when the worker is asked to stop: the worker finishes its attempts, and takes no
-  new ones. ``serve`` then ends in ``_leave``.
-* ``Waits.watch`` looks after the attempts that wait.
+Three things can go wrong:
 
-``Link`` sends the requests to the present node. ``link.moves`` counts the tries to move to another node, so a saved
-copy of that number shows whether a move has begun since. ``link.is_settled`` is cleared during a move. ``Reports``
-sends the outcomes of attempts, and ``Batches`` collects the results that are sent together.
+* The node dies. The worker then *moves*: it continues its session at another node, and keeps its attempts.
+* No node can be reached before the lease ends. The worker stops its attempts, because they will run again elsewhere.
+  Only *survivors*, the attempts with ``survive_outage``, continue for that time, while the worker keeps trying to move.
+* Polls fail while heartbeats succeed, for example because the network drops large packets. The lease stays valid, so
+  the cluster would leave its tasks with this worker forever. The worker alternates between two remedies: it moves, and
+  it hands back the attempts that it has not received. It also moves if the node does not respond to a report, a
+  checkpoint or a part of a log.
 
-If its node dies, the worker *moves* to another node, and keeps its attempts. If it reaches none before its lease ends,
-it stops its attempts, because they will run again elsewhere. Only *survivors*, the attempts with ``survive_outage``,
-continue for that time, while the worker keeps trying.
+The methods are in three groups, one for each thread:
 
-Polls can fail while heartbeats succeed, for example if the network drops large packets. The lease then stays valid, so
-the cluster would leave its tasks with this worker forever. The worker therefore alternates between two remedies: it
-moves to another node, and it hands back the attempts that it has not received. It also moves if the node does not
-respond to a report, a checkpoint or a part of a log.
-
-A function runs once for each fencing token, even if a node of an older release sends the attempt again.
+1. ``serve`` polls: ``_poll`` calls ``_send_poll``, which calls ``_start``, or ``_recover`` after an error. A function
+   runs once for each fencing token, even if a node of an older release sends the attempt again.
+2. ``_await_stop`` begins the *drain* when the worker is asked to stop: the worker finishes its attempts, and takes no
+   new ones. ``serve`` then ends in ``_leave``.
+3. ``_maintain_lease`` calls ``_send_heartbeats`` while there is a lease, and ``_survive_outage`` afterwards. Both may
+   call ``_move``.
 
 An attempt that waits *lends* its slot, so that a poll can fill it with another task. A *parent* is an attempt that
-waits for other tasks.
+waits for other tasks. A fourth thread, ``Waits.watch``, looks after the attempts that wait.
 """
 
 from __future__ import annotations
@@ -54,20 +51,25 @@ from .waits import Waits
 
 
 class Registration:
-    """Gets attempts for a pool."""
+    """One session of a worker, under which it fetches attempts for its pool."""
 
     def __init__(self, http: Transport, description: dict[str, Any], pool: Pool, notes: Notes) -> None:
+        #: Sends the requests to the present node. ``link.moves`` counts the tries to move, so a saved copy of that
+        #: number shows whether a move has begun since. The event ``link.is_settled`` is cleared during a move.
         self.link = Link(http, description)
         self._ttl = self.link.ttl
         self._pool = pool
         #: The pool's condition variable. It also guards the state of this registration.
         self._changed = pool.changed
         self._notes = notes
+        #: Collects the results of short attempts, which are sent together.
         self._batches = Batches(self._expected_results)
         on_abort = pool.call_abort_hooks if pool.ready and pool.ready.has_abort_hooks else None
+        #: Sends the outcomes of attempts to the node, and then calls ``_forget``.
         self._reports = Reports(self.link, notes, self._batches, self._has_no_lease, self._forget, on_abort)
         #: The attempts whose outcomes the node has not confirmed yet, by their fencing tokens.
         self._held: dict[int, Run] = {}
+        #: The highest fencing token that this registration has received.
         self._last_fence = 0
         #: The fences of the last attempts that have ended.
         self._ended_fences: deque[int] = deque(maxlen=ENDED_MAX)
@@ -82,6 +84,7 @@ class Registration:
         pool.on_unready = lambda: self._poll_hangup.withdraw()
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
+        # `has_prefetched` is true while the last poll says that the node has further attempts ready for this worker.
         pool.has_prefetched = False
         #: Adds processes if all existing ones run parents, so that the tasks for which they wait cannot start.
         self._blockade = Blockade(notes.event, self._lacks_process, pool.grow)
@@ -143,6 +146,8 @@ class Registration:
             if not self._has_ended.is_set():
                 self._poll_hangup = Hangup()
             blocking = [] if body else self._pool.blocking_parents()
+        # If parents occupy all processes, the tasks that they wait for cannot start. `look` tries to add a process, and
+        # returns a parent that must fail if the wait lasts too long.
         if stalled := self._blockade.look(blocking):
             with self._changed:
                 self._pool.fail(stalled, BLOCKADE, min(GRACE, self._ttl / 2))
@@ -192,8 +197,11 @@ class Registration:
         return body
 
     def _send_poll(self, body: dict[str, Any], moves: int) -> bool:
-        """Start new attempts. Returns false if the worker should end its registration."""
-        # Short, so that a worker that stops does not wait for long.
+        """Send a poll, and start the attempts in its response. Returns false if the worker should end its registration.
+
+        ``moves`` is the value of ``link.moves`` at the time when ``body`` was built.
+        """
+        # The node may hold the poll for this time. It is short, so that a worker that stops does not wait for long.
         wait = min(DRAIN_WAIT if self._is_draining else 1.0, self._ttl / 2)
         try:
             key = {"Idempotency-Key": str(self._responses_read)}
@@ -208,10 +216,10 @@ class Registration:
             polled = self.link.ask("poll", body, **options)
         except HungUp:
             return not self._has_ended.is_set()
-        except NotFound as error:
+        except NotFound as error:  # The node does not know this worker, so only a move can save the session.
             return self.link.can_move and self._recover(error, moves)
         except TenureError as error:
-            if self._poll_hangup.is_withdrawn:
+            if self._poll_hangup.is_withdrawn:  # The worker itself has asked the node to drop this poll.
                 return True
             if not is_transient(error):
                 raise
@@ -219,6 +227,8 @@ class Registration:
                 self._last_poll_error = error.message
                 self._notes.event(f"retries polling for tasks: {error}")
             return self._recover(error, moves)
+
+        # Accept the attempts that this worker has not seen before.
         self._poll_failures.note_success(has_tasks=bool(polled["tasks"]))
         with self._changed:
             if self.link.moves != moves or self._has_no_lease():
@@ -230,16 +240,19 @@ class Registration:
                 given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended_fences
             ]
             runs = [self._accept_attempt(given) for given in new if given not in repeated]
+            # If this poll has filled all slots, and none of them is lent, more tasks are probably queued.
             if len(self._held) >= self._pool.slots and "waiting" not in body:
                 self._busy_until = now() + 2 * SHORT
         self._batches.set_prefetched(self._pool.has_prefetched)
         if runs:
             self._start(runs)
+
         # The node sends an ended attempt again if no report about it has got through. This method then returns false,
         # and the node takes such attempts back when the registration ends.
         for given in repeated:
             self._notes.event(f"{given['attempt']}: the node has sent it again, but it does not run twice")
         if polled.get("is_leaving"):
+            # The node is shutting down. Pause while the heartbeat thread moves the worker, if it can move.
             return self.link.can_move and not self._has_ended.wait(0.2)
         return not repeated
 
@@ -300,7 +313,7 @@ class Registration:
             self._reports.hand_back(run, "no process of the worker is ready for it")
 
     def _forget(self, runs: list[Run]) -> None:
-        """Forget attempts whose reports are settled, and remember only their fencing tokens."""
+        """Forget attempts whose reports need no further sending, and remember only their fencing tokens."""
         with self._changed:
             for run in runs:
                 self._ended_fences.append(run.start.fence)
@@ -308,20 +321,26 @@ class Registration:
             self._changed.notify_all()
 
     def _await_stop(self, is_stopping: threading.Event) -> None:
-        """Begin the drain as soon as the worker stops. Many steps could start before the current poll returns."""
+        """Begin the drain as soon as the worker is asked to stop.
+
+        ``serve`` would notice that only after its current poll, and the functions could start many steps meanwhile.
+        """
         while not self._has_ended.is_set():
             if is_stopping.wait(self._ttl) and not self._has_ended.is_set():
                 self._begin_drain()
                 return
 
     def _begin_drain(self) -> None:
-        """Tell the node before the functions, so that a task which they hand over does not come back."""
+        """Tell first the node and then the functions that the worker stops.
+
+        A function may react by handing its task back, and the node must not give that task to this worker again.
+        """
         with self._drain_lock:
             if not self._is_draining and (count := len(self._running())):
                 self._notes.event(f"takes no new tasks, and finishes {count} running task{'s' * (count > 1)}")
             self._is_draining = True
             self._announce_drain()
-            self._send_lease_to_children()
+            self._send_lease_to_pool()
 
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
@@ -358,18 +377,23 @@ class Registration:
     # ---- the lease ----
 
     def _has_no_lease(self) -> bool:
-        """Return true if functions must stop. Unlike ``_has_ended``, this may pass, if a survivor gets a new lease."""
+        """Return true if functions must stop. Unless ``_has_ended`` is set, a move can still bring a new lease."""
         return self._has_ended.is_set() or now() >= self._stop_at
 
     def _renew(self, sent_at: float) -> None:
-        """Renew the lease from ``sent_at``, when a successful request was sent. Clock rates may differ by a tenth."""
+        """Renew the lease from ``sent_at``, the time at which a successful request was sent.
+
+        The worker relies on only 90% of the TTL, because the node's clock may run faster. Functions are asked to stop
+        ``_margin`` earlier still. With a TTL of 10 s, they are asked after 7.5 s, and must have ended after 9 s.
+        """
         with self._changed:
             if not self._has_ended.is_set():
                 self._renewed_at = sent_at
                 self._stop_at = sent_at + 0.9 * self._ttl - self._margin
-                self._send_lease_to_children()
+                self._send_lease_to_pool()
 
-    def _send_lease_to_children(self) -> None:
+    def _send_lease_to_pool(self) -> None:
+        """Tell the functions when the lease runs out, and whether the worker is draining."""
         with self._changed:
             self._pool.renew(Lease(self._stop_at + self._margin, self._is_draining))
 
@@ -393,9 +417,11 @@ class Registration:
         while not self._has_no_lease():
             self._stop_late()
             sent_at = now()
-            # A slow move leaves little of the lease that it begins.
+            # The node may hold the heartbeat for `wait` seconds. That must be a small part of the remaining lease,
+            # which can be short after a slow move.
             wait = max(0.0, min(1.0, self._ttl / 10, (self._stop_at - sent_at) / 4))
-            # List every function that still runs. Soon after a heartbeat omits an attempt, the node lets others begin.
+            # List every function that still runs, even if it is stopping. Soon after a heartbeat omits an attempt, the
+            # node takes it for ended, and lets others begin in its place.
             runs = {run.start.fence: run for run in self._running()}
             with self._changed:
                 progress = [shown._asdict() for run in runs.values() if (shown := self._pool.progress(run))]
@@ -404,6 +430,8 @@ class Registration:
             stopping = [fence for fence, run in runs.items() if run.moves_at_stop == self.link.moves]
             if stopping and self.link.knows_stopping:
                 body["stopping"] = stopping
+
+            # Send the heartbeat. A worker that can move gives up early, to leave time for finding another node.
             try:
                 left = max(0.01, self._stop_at - sent_at - wait)
                 timeout = min(left, self._ttl / 5) if self.link.can_move else left
@@ -414,12 +442,15 @@ class Registration:
                 if not self._move(self._stop_at):
                     return
                 continue
+
             if self._has_no_lease():
-                return  # Functions may have been ended meanwhile.
+                return  # The response is too late, because functions may have been stopped meanwhile.
             self._renew(sent_at)
             if orders["stop"]:
                 self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
-            # The present node renews the lease until another one takes over, so the search must not use the lease up.
+
+            # Move although the heartbeat has succeeded, if the node is shutting down, other requests fail, or an
+            # earlier try is unresolved. No heartbeat is sent during the search, so it gets only a quarter of the TTL.
             trouble = self.link.reason_to_move if self.link.can_move else None
             if trouble:
                 self._notes.event(f"{trouble}; tries to move to another node")
@@ -433,7 +464,9 @@ class Registration:
         An attempt is *given up* once its ``survive_outage`` time has passed: it is stopped, and its outcome is not
         reported.
         """
-        with self._changed:  # The node waits for a stopped attempt only during the lease, also for a survivor.
+        # The node waits for a stopped attempt only during the lease. So an attempt that is already stopping must end
+        # within the lease, even if it is a survivor.
+        with self._changed:
             self._pool.stop([run for run in self._running() if run.is_stopped], self._stop_at + self._margin - now())
         while self.link.can_move:
             self._stop_late()
@@ -447,7 +480,7 @@ class Registration:
                     break
                 self.link.is_settled.clear()
                 kill_times = [self._pool.kill_by(run) for run in self._running() if run.is_given_up]
-            # A move hands the other attempts back, so their functions must have ended.
+            # A move hands back the attempts that were given up, so wait until their functions have ended.
             if kill_times and now() < max(kill_times) + KILL_TIME:
                 self._has_ended.wait(0.05)
             elif not self._move(self._stop_at + min(survival_times), is_after_lease=True):
@@ -467,6 +500,7 @@ class Registration:
                 # A `timeout` of 0 means no limit. The node gets `ORDER_TIMEOUT` to order the stop itself.
                 has_timed_out = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
                 if has_timed_out and run.start.survives and run.moves_at_stop is None and not run.has_outcome:
+                    # A late attempt fails, whatever it returns. One that was already stopping keeps its earlier reason.
                     run.is_late |= not run.is_stopped
                     self._pool.stop([run], min(GRACE, self._ttl / 2))
 
@@ -481,7 +515,7 @@ class Registration:
             for run in runs:
                 run.moves_at_stop = self.link.moves
             self._pool.stop(runs, min(GRACE, self._ttl / 2), may_wait=self.link.knows_stopping)
-        # An older node responds immediately as long as a heartbeat names such an attempt.
+        # An older node responds immediately as long as a heartbeat names such an attempt, so avoid a busy loop.
         self._has_ended.wait(min(0.1, self._ttl / 20))
 
     def _move(self, until: float, is_after_lease: bool = False) -> bool:
@@ -494,7 +528,7 @@ class Registration:
             sent_at = self.link.move(self._begin_move, until, end) if self.link.can_move else None
         except TenureError:
             return False
-        if sent_at is None:
+        if sent_at is None:  # No node has taken the worker. The caller tries again after this pause.
             self._has_ended.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
             return True
         if self._has_no_lease() and not is_after_lease:
@@ -510,7 +544,8 @@ class Registration:
         with self._changed:
             self.link.moves += 1
             self.link.is_settled.clear()
-            # The next node would give away the resources of an attempt that is left out.
+            # An attempt that was given up is normally left out. But if its function still runs and uses resources, the
+            # next node would give these away. So it is listed, and `needs_release` has it handed back at its end.
             holders = [run for run in self._running() if run.is_given_up and run.start.resources]
             for run in holders:
                 run.needs_release = True
