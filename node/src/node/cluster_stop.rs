@@ -1,8 +1,8 @@
 //! Tells a node that is shutting down whether the whole cluster is stopping.
 //!
-//! Such a node waits for no response from the cluster, and lets its actors finish even after their session has expired.
-//! A node that is merely cut off must never do that, because the other voters would start its actors a second time. So
-//! the decision rests on leave messages, which silence cannot imitate.
+//! If it is, the node waits for no response from the cluster, and lets the application's actors finish even after their
+//! session has expired. A node that is merely cut off must never do that, because the other voters would start its
+//! actors a second time. So the decision rests on leave messages, which an unreachable node does not send.
 //!
 //! # Invariants
 //!
@@ -25,6 +25,8 @@ pub(super) fn has_lost_quorum(own: NodeId, voters: &[NodeId], members: &[(NodeId
     let is_quorum = |count: usize| 2 * count > voters.len();
     let remaining = voters.len() - left;
     let others = remaining.saturating_sub(usize::from(voters.contains(&own)));
+    // At least one voter must have announced its leave. The voters that this node can reach, including itself, must be
+    // too few for a quorum. And so must all other remaining voters, because the unreachable ones may still work.
     left > 0 && !is_quorum(remaining - unreachable) && !is_quorum(others)
 }
 
@@ -34,12 +36,15 @@ pub(super) fn has_lost_quorum(own: NodeId, voters: &[NodeId], members: &[(NodeId
 /// A voter that has left keeps its tag after another node has replaced it, so only recent departures count. Omitting a
 /// voter that has left can only make a quorum look more likely.
 pub(super) fn voters_in_gossip(view: &View, cluster: ClusterId, began: Nanos, session: Duration) -> Vec<NodeId> {
-    // A node that has just started may have learned of old departures only a moment ago.
-    let recent = if began.since(view.me.since) < 2 * session { Duration::ZERO } else { session };
+    // `member.since` is the time at which this node learned of a departure. A departure counts if that was at most one
+    // session TTL before the shutdown. But a node that has just started may have learned of old departures only a
+    // moment ago, so it counts only those since its shutdown began.
+    let has_just_started = began.since(view.me.since) < 2 * session;
+    let departure_age_max = if has_just_started { Duration::ZERO } else { session };
     view.members
         .values()
         .filter(|member| part(member) == Part::Voter && foreign_cluster(member, cluster).is_none())
-        .filter(|member| member.state != MemberState::Left || began.since(member.since) <= recent)
+        .filter(|member| member.state != MemberState::Left || began.since(member.since) <= departure_age_max)
         .map(|member| member.node)
         .collect()
 }

@@ -6,6 +6,9 @@ An attempt that waits for another task *lends* its slot, so that the worker can 
 An :class:`Attempt` keeps its private data in ``_state``. There, ``host`` is the code that runs the attempt and carries
 out its requests, such as a worker or a test. ``assignment`` holds what is known about the task, and ``ending.error`` is
 the exception with which a step has ended the attempt, such as a suspension.
+
+The public class :class:`Attempt` and :func:`current` are for task functions. The rest is for the package itself: a host
+runs the function inside :class:`Settling`, and code that waits for a task creates a :class:`Wait`.
 """
 
 from __future__ import annotations
@@ -173,11 +176,12 @@ class Attempt(StepMethods):
 
         An error that pauses the task is not final.
         """
+        # `may_repeat` is false for an at-most-once task.
         if self.is_suspended and self._state.assignment.may_repeat:
             return False
         function = self._state.assignment.function
-        # The first item of the verdict is true if the error allows a retry.
-        return not verdict(error, function.retry_on if function else None)[0] or self.is_last
+        allows_retry = verdict(error, function.retry_on if function else None)[0]
+        return not allows_retry or self.is_last
 
     @property
     def step_key(self) -> str:
@@ -290,11 +294,13 @@ class Attempt(StepMethods):
 
     def _add_effect(self, effect: dict[str, Any]) -> None:
         self._require_task("this effect is lost")
+        # For a real attempt, `add` returns false if the effect comes too late, or from a forked process.
         if self._state.has_ended or not self._state.effects.add(effect, must_arrive=bool(self.fence)):
             hint = "add effects in the process of the function, before it returns"
             raise TenureError(f"this effect cannot reach the result of {self.attempt}", code="usage", hint=hint)
 
     def _workflow(self) -> Workflow:
+        """Return the engine that runs steps. If the host has none, return one that runs a step without storing it."""
         if workflow := self._state.steps.open(self, self._state.host):
             return workflow
         self._require_task("this step is not stored")
@@ -323,6 +329,7 @@ class Settling:
         # function's outcome, such as a suspension. The calls of the workflow below may set it.
         state = self._attempt._state
         if error is None and state.ending.error is None:
+            # The workflow checks whether the function may return here. If not, it sets an ending.
             state.steps.accept_result(self._attempt, state.host)
         ending, workflow = state.ending.error, state.steps.workflow
         # If the ending comes only from the cancellation of a step, the function's own error says more.
@@ -332,12 +339,15 @@ class Settling:
         if isinstance(cause := error if ending is None else ending, Exception):
             ending = state.ending.error = pause_for(self._attempt, cause) or ending
         if workflow and ending is None and isinstance(error, Exception):
+            # This sets a pause as the ending if the failure would lose a signal that the task has received.
             workflow.accept_failure(error)
             ending = state.ending.error
         if workflow:
             # If the code of a step was cancelled, a pause waits for an operator, so that this code does not run again
             # every minute.
             workflow.operations.hold_if_cut_off(ending)
+
+        # Leave the block. True suppresses the function's exception, and false lets its result or exception through.
         if ending is None or isinstance(ending, self._absorbs):
             return ending is not None
         if ending is error:
@@ -371,10 +381,10 @@ def current() -> Attempt:
     effects and has no idempotency key.
     """
     attempt = CURRENT.get(None)
-    # A thread that an attempt has started may outlive it. Note the use, and do not return an attempt that has ended.
+    # A thread that an attempt has started may outlive it. The worker warns of such a thread if it is in `users`.
     if attempt is getattr(THREAD, "starter", None) and attempt is not None:
         attempt._state.users.add(threading.get_ident())
-        attempt = running()
+        attempt = running()  # This is None if the attempt has ended.
     if attempt is None:
         attempt = Attempt(task="t0", attempt="t0#1", fence=0, once_key="t0")
         CURRENT.set(attempt)

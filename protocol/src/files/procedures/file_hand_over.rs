@@ -2,8 +2,9 @@
 //! durably and in any size (O3 in `docs/internals/rules.md`).
 //!
 //! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
-//! node, or the output store, that has a second copy. The stages in `HandOverStage` run in their order, except that the
-//! drains are read again after the files were given away.
+//! node, or the output store, that has a second copy. An ordinary copy need not be durable yet, but with
+//! `Intent::Leave`, only a durable copy counts. The stages in `HandOverStage` run in their order, except that
+//! `ReadingDrains` runs again after `Giving`.
 //!
 //! The hand-over is a `Procedure`, which performs no I/O itself. Each stage returns a request (`Next::Ask`) or starts
 //! another procedure (`Next::call`), and `resume` gets the response. "The drains" are the voters that an operator has
@@ -67,6 +68,7 @@ enum HandOverStage {
 
 impl Procedure for FileHandOver {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        // For a while from here on, new files get durable copies, too, because the machine may be switched off.
         cx.departure.last_hand_over = Some(cx.now);
         report_remaining(files_to_give(cx), 0, cx);
         if cx.ledger.is_empty() { Next::Resume(Response::Done) } else { cx.read_voters() }
@@ -89,10 +91,12 @@ impl Procedure for FileHandOver {
                 self.read_drains(cx)
             }
             HandOverStage::ReadingDrains => {
+                // Keep these drains until the end of the hand-over, so that a later stale read cannot undo them.
                 cx.voters.confirm_drains();
                 // This stage runs before and after the first offer of the files. After it, the files are offered once
                 // more only if one of their partners turns out to be drained.
-                if !dismiss_drained_partners(cx) && self.has_offered_all {
+                let has_dismissed_any = dismiss_drained_partners(cx);
+                if !has_dismissed_any && self.has_offered_all {
                     return self.count_remaining_files(cx);
                 }
                 self.offered = files_to_give(cx);
@@ -141,9 +145,10 @@ impl FileHandOver {
             report_remaining(self.remaining.iter().copied(), 0, cx);
             let batch = take_front(&mut self.remaining, BATCH);
             self.enter(HandOverStage::Giving, Next::call(PartnerSearch::new(batch, Intent::Leave)))
-        } else if std::mem::replace(&mut self.has_offered_all, true) {
+        } else if self.has_offered_all {
             self.count_remaining_files(cx)
         } else {
+            self.has_offered_all = true;
             self.read_drains(cx)
         }
     }
@@ -162,11 +167,15 @@ impl FileHandOver {
     fn give_history(&mut self, unchecked: u64, cx: &mut StepContext<'_>) -> Next {
         let obstacle = self.obstacle.take().or(self.sweep_failure.take()).unwrap_or_else(|| NO_VOTER.into());
         self.offered.retain(|file| cx.ledger.lacks_partner(file.id, Intent::Leave));
-        self.obstacle = (report_remaining(self.offered.drain(..), unchecked, cx) > 0).then_some(obstacle);
+        // An earlier failure matters only if some output still lacks a durable copy.
+        let remaining_outputs = report_remaining(self.offered.drain(..), unchecked, cx);
+        self.obstacle = (remaining_outputs > 0).then_some(obstacle);
+        // This lets the node update its alarms about outputs before it stops.
         cx.effects.push(Effect::OutputsHandedOver);
         self.enter(HandOverStage::GivingHistory, Next::Ask(Request::HandOverHistory))
     }
 
+    /// Makes extra copies of the next batch. After the last batch, it ends the hand-over.
     fn copy_next_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
         let batch = take_front(&mut self.remaining, BATCH);
         if !batch.is_empty() {
@@ -207,6 +216,7 @@ fn count_unchecked(listed: &[DiskFile], cx: &StepContext<'_>) -> u64 {
 fn dismiss_drained_partners(cx: &mut StepContext<'_>) -> bool {
     let mut drained = cx.ledger.partner_processes();
     drained.retain(|partner| cx.voters.is_drained(partner.node));
+    // `ranked_voters` returns the other voters that are up. Its argument affects only their order.
     if drained.is_empty() || cx.ranked_voters(0).iter().all(|voter| cx.voters.is_drained(voter.node)) {
         return false;
     }

@@ -1,13 +1,24 @@
 //! The search for the ready tasks that a placement considers.
 //!
-//! A *placement* is one pass in which the master assigns waiting tasks to workers. A task is *ready* if it may start
-//! immediately. Ready tasks are in two sets of queues, and the functions here search both: `fresh` has the tasks that
-//! wait for their first attempt, and `ready` has those that have had one, by *task class* (tasks that are placed
-//! alike). `taken` lists the fresh tasks that must not be placed at the moment.
+//! In a *placement*, the master assigns waiting tasks to workers. It begins by calling `LiveTasks::ready` with the
+//! workers' offers, to get the queues of the tasks that may start immediately.
 //!
-//! A placement must not visit every queue, because there may be very many. The queues are sorted by their requirements,
-//! which begin with the task type and the first label. This pair is called a *beginning*, and a worker's offer
-//! determines the beginnings that it can serve.
+//! There may be very many queues, so it must not visit them all. Suppose that 1,000 tasks of the type `resize` each
+//! need another value of the label `zone`, and the only worker has `zone=a`. The queues are sorted by their
+//! `Requirements`, which start with the task type and the first label. So the search can jump to the few *prefixes*
+//! that this worker can serve, such as (`resize`, no label) and (`resize`, `zone=a`), and skip all other queues. With
+//! at most `Requirements::VISITED_MAX` queues, it simply visits all of them. These prefixes of the sort key are
+//! unrelated to the prefixes of teams.
+//!
+//! The queues are in two fields of `LiveTasks`, and most functions here combine both:
+//!
+//! * `self.fresh` has the tasks that wait for their first attempt, and has its own search methods. `self.taken` lists
+//!   the tasks in it that must not be placed at the moment.
+//! * `self.ready` has only the tasks that are ready for a further attempt. Its key is the `TaskClass`: the requirements
+//!   and the places that a task avoids. `ready_again` searches it.
+//!
+//! A task that may have killed its workers must run in isolation. The classes of such tasks (`is_isolated`) sort after
+//! all others in `self.ready`. So ordinary searches stop at the first of them, and `isolated` reads from the end.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +30,14 @@ use crate::state::{Requirements, WorkerOffer};
 impl LiveTasks {
     /// Returns the ready tasks by task class. It omits tasks that must run in isolation because they may have killed
     /// workers, paused kinds, and most tasks that no worker with one of these offers can run. If there are very many
-    /// tenants, it includes only some of them, starting at `tenant`.
+    /// tenants, it includes only some of them, starting at `tenant`, so that the caller can let them take turns.
     pub(in crate::master) fn ready<'a>(
         &'a self,
         offers: &[&'a WorkerOffer],
         tenant: &str,
     ) -> impl Iterator<Item = (TaskClassRef<'a>, ReadyTasks<'a>)> + use<'a> {
         let offers = offers.iter().copied();
+        // A `plain` class has only requirements, because a task without an attempt avoids no place.
         let fresh =
             self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(requirements, queue)| {
                 (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken))
@@ -50,10 +62,12 @@ impl LiveTasks {
         visited.filter(|(class, _)| !class.is_isolated && !self.pauses().is_paused(&class.requirements.kind))
     }
 
-    /// Returns one set of requirements for each beginning that needs a matching offer. With few queues,
-    /// [`LiveTasks::ready`] visits them all. With many, it visits only the beginnings of the offers that it is given,
-    /// so the caller uses this list to choose these offers.
+    /// Returns one set of requirements for each prefix that has queues. If there are many queues,
+    /// [`LiveTasks::ready`] visits only the prefixes of the offers that it is given, so the caller uses this list to
+    /// choose these offers. A set of queues that is small enough to be visited whole adds nothing to the list.
     pub(in crate::master) fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
+        // `seek` finds the first queue at or after the given requirements. `Requirements::searched` calls it to jump
+        // from one prefix to the next.
         let seek = move |requirements: Requirements| {
             let begin = TaskClass::plain(requirements);
             self.ready
@@ -75,19 +89,23 @@ impl LiveTasks {
             let retried = self.ready.iter().take_while(|(class, _)| !class.is_isolated);
             return retried.filter(|(class, _)| !self.is_paused(class)).collect();
         }
-        let beginnings =
-            Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
-        let classes = move |requirements: Requirements| {
+
+        // There are too many queues, so visit only the prefixes that these workers can serve.
+        let prefixes = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
+        // Lists the queues from the given requirements on. `may_start` leaves out those of jobs that let no further
+        // member start.
+        let queues_from = move |requirements: Requirements| {
             let begin = TaskClass::plain(requirements);
             let retried = self.ready.range(begin..).take_while(|(class, _)| !class.is_isolated);
             retried
                 .map(|entry| (&entry.0.requirements, entry))
                 .filter(move |(requirements, _)| self.fresh.may_start(requirements))
         };
-        beginnings.flat_map(|beginning| Requirements::visit(beginning, tenant, classes)).collect()
+        // `visit` takes the queues with one prefix from that list, for a limited number of tenants.
+        prefixes.flat_map(|prefix| Requirements::visit(prefix, tenant, queues_from)).collect()
     }
 
-    /// Returns the ready suspects that wait for a worker on which nothing else begins, by task class.
+    /// Returns the ready tasks that must run in isolation, on a worker on which nothing else begins, by task class.
     pub(in crate::master) fn isolated(&self) -> impl Iterator<Item = (&TaskClass, &BTreeSet<TaskRank>)> {
         let isolated = self.ready.iter().rev().take_while(|(class, _)| class.is_isolated);
         isolated.filter(move |(class, _)| !self.is_paused(class))
@@ -113,6 +131,7 @@ impl LiveTasks {
         if !self.has_queues() {
             return false;
         }
+        // Tasks without a remaining retry have their own queues, so both variants of the requirements are looked up.
         [false, true].into_iter().any(|is_last_try| {
             let requirements = Requirements { is_last_try, ..requirements.clone() };
             let fresh = self.fresh.queue(&requirements).map(|queue| ReadyTasks::Fresh(queue, &self.taken));

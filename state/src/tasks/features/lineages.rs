@@ -4,7 +4,10 @@
 //! finished task records its **successor**: its replay, its retry, or a new task of the same kind that reuses its freed
 //! idempotency key. So a second replay of t1 creates no further task.
 //!
-//! The records of a lineage may be removed in any order. If t5 is removed, t1 is linked to t9.
+//! The records of a lineage may be removed in any order. If t5 is removed, t1 is linked to t9. If t9 is removed as
+//! well, t1 normally keeps that link, or it could be replayed and repeat the work. Only if t5 and t9 were both
+//! cancelled without any effect does the link end. To decide this, a link has a `Trace`, a summary of the removed
+//! tasks.
 //!
 //! Only one task can *hold* an idempotency key. A replay does not hold the key of its original, but users must still
 //! find it by that key, so it gets an *alias*.
@@ -99,10 +102,14 @@ impl Lineages {
             TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
             _ => Trace::Effect,
         };
-        // The link to the successor (`next`) is already removed, and `unlink` here removes the link from the
-        // predecessor. One link replaces both. It gets the greatest of their traces and `removed_trace`.
-        let trace = self.unlink(predecessor).iter().chain(&next).map(|link| link.trace).fold(removed_trace, Trace::max);
-        if (next.is_some() || trace != Trace::Nothing) && !is_on(Bug::ForgetsSuccessors) {
+
+        // One new link replaces the link from the predecessor and the link to the successor (`next`). It gets the
+        // greatest of their traces and `removed_trace`.
+        let incoming = self.unlink(predecessor);
+        let trace = incoming.iter().chain(&next).map(|link| link.trace).fold(removed_trace, Trace::max);
+        let needs_link = next.is_some() || trace != Trace::Nothing;
+        if needs_link && !is_on(Bug::ForgetsSuccessors) {
+            // Without a successor, the link keeps pointing to the removed task.
             self.link(predecessor, Successor { task: next.map_or(task, |next| next.task), trace });
         }
     }
@@ -161,6 +168,7 @@ impl Tasks {
     /// Returns the last task of the newest lineage that was submitted with this idempotency key. It may have no record.
     pub(in crate::tasks) fn newest_with_key(&self, key: &str) -> Option<TaskId> {
         let aliased = || {
+            // The greatest entry up to this bound is the newest task with this alias, if the key has any.
             let (found, task) = self.lineages.aliases.get_prev(&(Arc::from(key), TaskId(u64::MAX)))?;
             (**found == *key).then_some(task)
         };

@@ -145,6 +145,7 @@ class Reports:
         run.has_steps, run.is_evictable = outcome.has_steps, outcome.is_evictable
         # An evictable result is not batched, because `_report` must acknowledge it before the cluster may evict it.
         fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
+        # `can_move` is true if the cluster lets workers move. Results are batched only in such a cluster.
         if fits_batch and self._link.can_move and not run.is_stopped and not run.is_evictable:
             self._results.add(run, outcome)
         else:
@@ -240,14 +241,16 @@ class Reports:
 
     def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         """Send the rest of an attempt's log and then its end, and tell the registration that it is finished."""
-        # `on_abort` is for the ends that the hooks around the function cannot see: a stop, a crash, a hand-back or a
-        # refused result.
+        # The application's hooks around the function do not see every end of a task. `on_abort` is its callback for the
+        # others: a stop, a crash, a hand-back or a refused result. So a result counts until it has been accepted.
         may_be_aborted = run.is_stopped or run.has_lost_process or verb in ("release", "complete")
         try:
             with self._lock:
                 log = self._logs.pop(run, None)
+
             # An attempt that was stopped because the lease ended (`is_given_up`) is not reported. The node has not
-            # ordered that stop, so it would accept the partial result of the interrupted function.
+            # ordered that stop, so it would accept the partial result of the interrupted function. Once the
+            # registration is lost, only an attempt that survives outages is still reported.
             survives = run.start.survives > 0 and self._link.can_move
             if not run.is_given_up and (survives or not self._is_lost()):
                 if log is not None:
@@ -256,6 +259,7 @@ class Reports:
                 if verb == "complete" and not run.is_stopped:
                     may_be_aborted = False
                     if run.is_evictable:
+                        # This tells the cluster that it may evict the result early when the quota is short.
                         self._link.acknowledge(run.start.task)
             elif run.needs_release and self._link.can_move:
                 # The attempt was given up, but the new node counts its resources as taken until it is handed back.
@@ -292,19 +296,28 @@ class Reports:
         return None
 
     def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
-        """Send a report. If it does not get through, the attempt fails or is handed back with the reason."""
+        """Send a report. If it does not get through, send a substitute, so that the attempt still ends.
+
+        The substitute is a suspension, a hand-back or a short failure, whichever applies first. After the last two, the
+        error is raised again for the caller to log, unless the report was itself a hand-back.
+        """
         try:
-            self._link.send_until_delivered(verb, report, 2 * self._link.ttl, run.start.survives, run.moves_at_stop)
+            # With `moves`, this raises `Moved` if the worker has moved since a node ordered the attempt to stop.
+            self._link.send_until_delivered(
+                verb, report, timeout=2 * self._link.ttl, outage=run.start.survives, moves=run.moves_at_stop
+            )
         except Lost:
-            raise
+            raise  # The attempt is no longer this worker's, so no substitute is needed.
         except Moved:
             # The previous node has ordered a stop of which the new one does not know, so a result may be partial.
             release = {"fence": run.start.fence, "message": "the worker's previous node has stopped it"}
-            self._link.send_until_delivered("release", release, 2 * self._link.ttl, run.start.survives)
+            self._link.send_until_delivered("release", release, timeout=2 * self._link.ttl, outage=run.start.survives)
         except TenureError as error:
             if (substitute := _suspension_for(run, verb, report, error)) is not None:
                 self._deliver(run, "suspend", substitute)
                 return
+
+            # Hand back an attempt whose suspension has not got through, or whose result has reached no node.
             # A node of release 0.3.0 refuses `release`. Only a cluster that lets workers move is known to accept it.
             is_undelivered = verb == "complete" and isinstance(error, Unavailable) and self._link.can_move
             if verb == "suspend" or is_undelivered:
@@ -316,6 +329,9 @@ class Reports:
                     "release", {"fence": run.start.fence, "message": why}, timeout=2 * self._link.ttl
                 )
                 raise
+
+            # Otherwise send a short failure. A refused result fails the task permanently. A failure or a hand-back
+            # keeps the beginning of its message.
             if verb == "complete":
                 retry = isinstance(error, Unavailable)
                 message = f"the result was {'not recorded' if retry else 'refused'}: {error}"
@@ -338,6 +354,7 @@ def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureEr
     # The task pauses instead of failing, because a failure could undo its steps.
     if "restart" in report or (verb == "complete" and run.has_steps):
         why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
+        # A pause waits for no step, so its `name` is empty. `way_out` tells the user how to continue.
         return {**basic, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"}
     # An older node refuses the newer fields of a suspension, so it gets only the basic ones.
     return basic if verb == "suspend" and basic != report and is_unknown_field(error) else None

@@ -1,15 +1,18 @@
 """The input of a Django task: an envelope from ``enqueue``, or bare arguments, as from a schedule.
 
-An *envelope* is a dict with the arguments and with Django's data about the call, such as its id and queue. *Claims* are
-the caller's statements about which arguments match their annotations (see ``_forms/claims.py``). *Remarks* are warnings
-about mismatches. Django allows only plain JSON, so a value that must keep its types is wrapped in ``Exact``.
+Suppose that an application calls ``send_mail.enqueue(7)``. The task's input is then an *envelope*: a dict with the
+arguments and with Django's data about the call, such as its id and queue. A schedule or the CLI knows nothing of
+Django, and passes only the *bare* argument ``7``. The worker must accept both. :class:`Inputs` does that. It extends
+``Parameters``, the class that encodes and decodes the arguments of any task function. ``parameters_of`` returns the
+ordinary ``Parameters`` of a Django task's function, and ``envelope_in`` returns the envelope if the arguments are one.
 
-Suppose that an application calls ``send_mail.enqueue(7)``. The task's input is then an envelope. A schedule or the CLI
-knows nothing of Django, and passes only the *bare* argument ``7``. The worker must accept both.
+The functions after the class check values against the function's annotations:
 
-``Parameters`` is the class that encodes and decodes the arguments of any task function, and ``parameters_of`` returns
-its instance for the function of a Django task. ``envelope_in`` returns the envelope if the arguments are one.
-``is_from_code`` is true for an input that this package has written, as opposed to JSON from the CLI, for example.
+* The caller (``sent_arguments``) sends *claims* with the arguments, which list the values that do not match its own
+  annotations. If the worker (``received_arguments``) finds any other mismatch, it runs another version of the code, and
+  converts or refuses the value. ``Remarks`` collects the warnings about mismatches.
+* Django allows only plain JSON, in which a tuple becomes a list, for example. A value that must keep its types is
+  therefore wrapped in ``Exact`` (``_sent``).
 """
 
 from __future__ import annotations
@@ -47,12 +50,13 @@ class Inputs(Parameters):
         return parameters_of(self._task).result
 
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Input:
-        # These parameters have no annotations, so they have checked nothing.
+        # The signature of the base class has no annotations, so nothing was checked, and there are no claims to make.
         return super().write(args, kwargs)._replace(claims=None)
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         if (envelope := envelope_in(args)) is None:
             return _as_call(args, kwargs)
+        # An operator may edit the arguments later. The checksum lets `decode` notice that the claims no longer apply.
         if "claims" in envelope:
             args = [{**envelope, "checksum": _checksum_of_arguments(dumps(envelope))}]
         return super()._encode(args, kwargs)
@@ -60,14 +64,19 @@ class Inputs(Parameters):
     def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         args, kwargs = super().decode(payload, header)
         if envelope := envelope_in(args):
+            # Another checksum means that the arguments were edited.
             if "checksum" in envelope and envelope.pop("checksum") != _checksum_of_arguments(payload):
                 envelope.pop("claims", None)
             return args, kwargs
+
+        # The arguments are bare. `is_from_code` is true if this package has written them. JSON from elsewhere, such as
+        # the CLI, may be one object that stands for named arguments.
         if len(args) == 1 and not is_from_code(payload, header) and self._names_arguments(args[0]):
             args, kwargs = [], args[0]
         if reason := misfit(self._task, args, kwargs):
             raise ValueError(reason)
         if not is_from_code(payload, header):
+            # This raises an error if a parameter that is annotated as a scalar would get a JSON object.
             parameters_of(self._task).refuse_objects(args, kwargs)
         if (claims := Origin.of(payload, header).claims) is not None:
             # This only checks the arguments, and raises an error if one is invalid.
@@ -89,6 +98,7 @@ class Inputs(Parameters):
         return is_named or misfit(self._task, [value], {}) is not None
 
     def _unmarked(self, value: Any) -> list[Any]:
+        """Return the arguments for JSON that does not say whether it is one argument or a list of arguments."""
         return [value] if envelope_in([value]) else parameters_of(self._task)._unmarked(value)
 
 
@@ -102,10 +112,12 @@ def sent_arguments(
     remarks: Remarks = []
     parameters, objects = parameters_of(task), Objects()
     try:
+        # This calls `_sent` for each argument. `unchecked` lists those that may not match their annotations.
         sent_args, sent_kwargs, unchecked = parameters.expected.sent(args, kwargs, remarks, partial(_sent, task))
     except _Unfit as error:
         raise TypeError(str(error)) from None
     warn(remarks)
+    # The claims also cover the application's objects inside the arguments, such as dataclasses and enums.
     objects.add([args, kwargs])
     return sent_args, sent_kwargs, parameters.claims(args, kwargs, unchecked, objects)
 
@@ -115,6 +127,7 @@ def received_arguments(
 ) -> tuple[list[Any], dict[str, Any]]:
     """Return a copy of the arguments as annotated. Raises :class:`ValueError` if one is invalid."""
     if claims:
+        # This raises an error if an enum or a named tuple of the caller would have another meaning in this code.
         parameters_of(task).check_positions(claims)
     return parameters_of(task).received(deepcopy(args), deepcopy(kwargs), claims)
 
@@ -125,6 +138,7 @@ def sent_result(task: Any, value: Any) -> Any:
     try:
         value = _sent(task, parameters_of(task).result, value, remarks)[0]
     except _Unfit as error:
+        # A result that does not match its annotation is only logged, and is sent as plain JSON.
         remarks.append(str(error))
         value = interface_of(task).plain(value)
     log(remarks)
@@ -132,7 +146,7 @@ def sent_result(task: Any, value: Any) -> Any:
 
 
 class _Unfit(Exception):
-    """An annotation refuses a value. Django raises a :class:`ValueError` of its own for invalid bytes."""
+    """An annotation refuses a value. It is distinct from Django's :class:`ValueError` for invalid bytes."""
 
 
 def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[Any, bool]:
@@ -140,13 +154,15 @@ def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[
 
     The form is Django's plain JSON. If the annotation could not restore the value from that, it is ``Exact``.
     """
-    plain, earlier_remarks = interface_of(task).plain(value), len(remarks)
+    # `plain` is Django's own conversion to JSON. `expected` is the annotation of the value.
+    plain, remarks_before = interface_of(task).plain(value), len(remarks)
     try:
         sent, matches = expected.sent(value, remarks)
         # The value is clean if checking it has added no warning.
-        is_clean = len(remarks) == earlier_remarks
+        is_clean = len(remarks) == remarks_before
         if not isinstance(sent, Exact):
-            sent = Exact(value) if is_clean and expected.is_misfit(plain) else plain
+            fits_only_with_its_types = is_clean and expected.is_misfit(plain)
+            sent = Exact(value) if fits_only_with_its_types else plain
         return sent, matches and is_clean
     except ValueError as error:
         raise _Unfit(error) from None
@@ -167,6 +183,8 @@ def bare_input(call: Call[Any]) -> Input:
     if reason := misfit(task, call.args, call.kwargs):
         raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
     args, kwargs, claims = sent_arguments(task, call.args, call.kwargs)
+    # `MARK` is white space after the JSON, which shows the worker that this package has written the input. The claims
+    # may travel in a header, which stores them at `free_place`, an argument position that the call does not use.
     return Input(_as_call(args, kwargs), ending=MARK, claims=claims, names={}, free_place=max(len(args), 1))
 
 
@@ -183,7 +201,7 @@ def _checksum_of_arguments(envelope: str | bytes) -> str:
 
 
 def _as_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-    """Return bare arguments in the form that has only one meaning."""
+    """Return bare arguments as a tagged JSON object, which cannot be mistaken for a single argument."""
     return json_text({TAG: "call", "args": to_json(args), "kwargs": to_json(kwargs)})
 
 

@@ -50,6 +50,7 @@ pub struct Under {
 impl Under {
     /// Opens the session. Also returns the time that the command has between SIGTERM and SIGKILL.
     pub(crate) async fn open(&self, cluster: &Cluster, label: &str) -> Result<(HeldSession, Duration), Diagnostic> {
+        // The command shares our stderr and may fill it. A thread writes our messages, so that they block no renewal.
         queue_stderr();
         let session = HeldSession::open(cluster, self.ttl, label).await?;
         match grace_within(self.grace, session.ttl()) {
@@ -103,8 +104,9 @@ pub(super) async fn run_under(
     let cluster = frame.cluster()?;
     let label = label_for(rights::GET.path(&right));
     let wait_end = Instant::now() + wait.min(FOREVER);
-    // A client that waits for a lock or an election is typically a standby process, which may start before the cluster.
-    // So it keeps trying to connect during its wait, while other commands fail immediately.
+
+    // Open the session. A client that waits for a lock or an election is typically a standby process, which may start
+    // before the cluster. So it keeps trying to connect during its wait, while other commands fail immediately.
     let is_standby = matches!(right.kind, RightKind::Election | RightKind::Lock);
     let connect_limit = if is_standby { wait.min(frame.timeout.unwrap_or(FOREVER)) } else { Duration::ZERO };
     let connect_end = Instant::now() + connect_limit.min(FOREVER);
@@ -112,10 +114,13 @@ pub(super) async fn run_under(
         Err(error) if error.code.is_retryable() && Instant::now() < connect_end => {
             let remaining = connect_end.saturating_duration_since(Instant::now());
             let opening = reconnecting(Some(remaining), &frame.output, || under.open(&cluster, &label));
+            // The last try may run `OVERTIME` past the deadline. If it hangs for longer, the first error is reported.
             tokio::time::timeout_at(connect_end + OVERTIME, opening).await.unwrap_or(Err(error))?
         }
         opened => opened?,
     };
+
+    // Claim the primitive, and run the command. `Settled` means that the work, for example of a once, is already done.
     let granted = claim::claim_with_retries(&mut session, (&right, claim), (wait_end, grace), &frame.output).await;
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
@@ -132,6 +137,8 @@ pub(super) async fn run_under(
         }
         Err(error) => Err(error),
     };
+
+    // End the session, which also releases the claim.
     let own_session = session.id().to_owned();
     session.release(&result, &frame.output).await;
     match result {

@@ -66,6 +66,7 @@ impl Written {
     /// Completes the output of a command that has ended with this exit code or signal. Notes in `cut` what its result
     /// lacks.
     pub(super) async fn finish(self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> CapturedOutput {
+        // The message of a failure comes from the full report, even if a smaller one replaces that.
         let mut report = self.report(status, (STDOUT_MAX, OUTPUT_MAX), cut);
         let mut failure = if report.exit_code == Some(0) { String::new() } else { report.failure() };
         if self.is_member {
@@ -74,6 +75,8 @@ impl Written {
         } else if self.has_short_result && cut.stdout_bytes > 0 {
             report = self.report(status, (SHORT_END_MAX, OUTPUT_MAX), cut);
         }
+
+        // Store the streams that the report does not have in full, and name their files in the result.
         let limit = self.result_max();
         let stored_stdout = if cut.stdout_bytes > 0 { self.stdout.store().await } else { Ok(None) };
         // If its file cannot be stored, stderr is truncated. That is no reason to repeat the work.
@@ -92,27 +95,32 @@ impl Written {
 
     /// Returns the longest report that fits into the result of a member, beside the names of its files.
     fn small_report(&self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> Report {
-        // The pairs are limits for stdout and stderr, tried from the largest to the smallest. `NOTE_MAX` is the space
-        // for the line that says how much is missing, so a stream with that limit keeps only this line.
-        let shortened_limits = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
+        // The pairs are limits for stdout and stderr, tried from the largest to the smallest. The first keeps short
+        // streams whole. The others limit stdout to `NOTE_MAX`, which leaves only the line that says how much is
+        // missing, and give stderr five, three or two times that space.
+        let shortened_limits = [5, 3, 2].map(|factor| (NOTE_MAX, factor * NOTE_MAX));
         for stream_limits in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shortened_limits) {
             let report = self.report(status, stream_limits, cut);
+            // Each stream that is cut gets a file, whose name needs space in the result.
             let files = usize::from(cut.stdout_bytes > 0) + usize::from(cut.stderr_bytes > 0);
             let limit = self.result_max() - files * FILE_FIELD_MAX;
             if report.to_output(*cut, usage, &OutputFiles::default(), limit).len() <= limit {
                 return report;
             }
         }
+        // Nothing has fitted, so keep only the last few bytes of stderr.
         self.report(status, (NOTE_MAX, NOTE_MAX + NOTE_MAX / 2), cut)
     }
 
-    /// Returns a report with at most `stdout_max` and `stderr_max` bytes of the two streams.
+    /// Returns a report with at most `stdout_max` and `stderr_max` bytes of the two streams. Together they have at
+    /// most `OUTPUT_MAX` bytes, and stdout is served first.
     fn report(
         &self,
         (exit_code, signal): CodeOrSignal,
         (stdout_max, stderr_max): (usize, usize),
         cut: &mut Cut,
     ) -> Report {
+        // `within` returns the end of a stream, and the number of bytes that are missing before it.
         let (stdout, stdout_bytes) = self.stdout.within(stdout_max, OutputStream::Stdout);
         let (stderr, stderr_bytes) =
             self.stderr.within(stderr_max.min(OUTPUT_MAX - stdout.len()), OutputStream::Stderr);
