@@ -5,6 +5,11 @@
 //! current epoch and this node's vote. A branch under `is_on(Bug::…)` is a deliberate bug for the simulator to find
 //! (see `mutants`), and is never taken in the product.
 //!
+//! `on_append` checks the epoch, `hear` accepts the sender as the leader, and `take` matches the entries against the
+//! log, stores them and responds. With each response, the follower *promises* not to help elect another node for a
+//! while, and the leader's lease rests on these promises. If an append contradicts a committed entry, `fail` halts the
+//! node.
+//!
 //! # Invariants
 //!
 //! * Only a conflicting suffix of the log is truncated, and never a committed entry.
@@ -45,15 +50,18 @@ impl Consensus {
         }
     }
 
-    /// Notes that a leader has called `entry` committed. Epoch 0 stands for an unknown epoch. If this node lacks the
-    /// entry, it stores in `required` the epoch and index that a log must reach to hold it. It then votes for no
-    /// candidate whose log does not reach them (E10).
+    /// Notes that a leader has called `entry` committed. Epoch 0 stands for an unknown epoch.
+    ///
+    /// A node that lacks this entry must not help elect a candidate that lacks it, too. Comparing the candidate's log
+    /// with its own would not show that. So it stores in `required` the epoch and the index that a log must reach to
+    /// hold the entry, and votes for no candidate whose log does not reach them (E10).
     pub(super) fn note_committed(&mut self, entry: LogId) {
         let is_held = self.log.last().index >= entry.index && self.log.epoch_at(entry.index) >= Some(entry.epoch);
         if entry.index > self.commit.index && !is_held {
             self.required.epoch = self.required.epoch.max(entry.epoch);
             self.required.index = self.required.index.max(entry.index);
         } else if self.required.index <= self.commit.index {
+            // This node has caught up, so the usual comparison with its own log is enough again.
             self.required = LogId::default();
         }
     }
@@ -70,7 +78,8 @@ impl Consensus {
         // A leader sends only to members of its configuration. So an earlier message that this node is not a member was
         // wrong or is outdated.
         self.excluded_at = Index(0);
-        // The promise to the leader holds again, and the election timeout starts anew.
+        // `waived` is set while the last leader is believed to be dead. A leader is evidently alive, so the election
+        // timeout starts anew.
         (self.waived, self.election_grace) = (false, Duration::ZERO);
         self.deadline = self.draw_deadline();
         true
@@ -80,16 +89,22 @@ impl Consensus {
     /// entries are durable (R1 to R5).
     fn take(&mut self, from: NodeId, mut append: Append, effects: &mut Vec<Effect>) {
         let end = Index(append.prev.index.0 + append.entries.len() as u64);
+
+        // Cut off the entries that lie before the beginning of this node's log.
         if !is_on(Bug::DeniesForgotten) && !self.skip_covered(&mut append) {
             // The whole append lies before the beginning of this node's log, so a snapshot covers it. The response
             // acknowledges no more than what is committed and on this node's disk (F18).
             let known = self.commit.index.min(self.log.durable());
             return self.answer(from, &append, AppendVerdict::Matched(known), None, effects);
         }
+
+        // This node must have the entry `prev`, with the same epoch.
         let held = self.log.epoch_at(append.prev.index);
         if held != Some(append.prev.epoch) && !(held.is_some() && is_on(Bug::TrustsPlaces)) {
             return self.reject(from, &append, effects);
         }
+
+        // Store the entries. The log is known to match the leader's only up to `end`, so nothing later is committed.
         if !self.take_entries(&mut append.entries, effects) {
             return;
         }

@@ -1,8 +1,19 @@
 //! The inputs and effects of [`FileReplica`](super::FileReplica).
 //!
-//! The *driver* is the code that performs the I/O for this state machine. The *store* is the shared directory or bucket
-//! for outputs. A file's *partner* is its second place: another node, or the store. A *pass* is a run over all files of
-//! a node, for example to hand them over, and a *sweep* is the periodic check which files are still needed.
+//! That state machine decides where a node's files are copied, and when they are deleted. It performs no I/O, so it
+//! exchanges two kinds of messages with its *driver*, the code that does:
+//!
+//! * A *call* goes from the driver to the machine. It is an `Input` with a `CallId`, and ends with `Effect::Reply`.
+//! * A *request* goes from the machine to the driver. It is an `Effect::Request`, and ends with `Input::Response`.
+//!
+//! For example, when an attempt has written an output, the driver calls with `Input::Written`. The machine requests
+//! `Put` to copy the file to a voter, and replies to the call when that has succeeded. This second place of a file is
+//! its *partner*: another node, or the *store*, the shared directory or bucket for outputs.
+//!
+//! A `FileId` is the name of a file, and a `FileRef` adds its length and hash. An `Intent` tells another node whether
+//! the caller only looks for files, wants a partner for them, or is leaving. A node that leaves *hands over* its files:
+//! it makes sure that they exist elsewhere. A *pass* is a run over all files of a node, for example to hand them over,
+//! and a *sweep* is the periodic check of which files are still needed.
 //!
 //! A *command* is a task that runs a program. The *log* of an attempt or a task is what it has printed. Raft's log is
 //! called the *replicated log* here.

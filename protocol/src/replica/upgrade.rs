@@ -9,11 +9,14 @@
 //! 2. Every voter and learner answers a message that was sent after step 1 was found to hold. That proves that the
 //!    announced process is still running.
 //!
-//! An operator tries a release by leaving one voter on the older build. If that voter is unreachable for a while, a
-//! stand-in takes its vote, and all remaining nodes speak the next version. The rise cannot be undone, so a voter that
-//! is replaced during an upgrade still holds it back. Voters that were replaced earlier do not, because most of them
-//! never return. The replicated state does not tell the two apart, so each process remembers the voters that it has
-//! seen.
+//! Suppose that an operator tries a release, and leaves one voter on the older build to keep the way back open. If that
+//! voter is unreachable for a while, another node takes its vote as its *stand-in*, and all remaining nodes speak the
+//! next version. The rise cannot be undone, so a voter that is replaced during an upgrade still holds it back. Voters
+//! that were replaced earlier do not, because most of them never return. The replicated state does not tell the two
+//! apart, so each process remembers in `upgrade_voters` the voters that it has seen since it runs the newer build.
+//!
+//! `self.speaks` is the newest version of this build. In a configuration (`conf`), `outgoing` has the previous voters
+//! while the set of voters is changing.
 //!
 //! # Invariants
 //!
@@ -46,8 +49,8 @@ pub(super) struct Raising {
 }
 
 impl Replica {
-    /// Remembers the voters while this build speaks a newer version than the cluster. A voter whose successor has
-    /// appeared is forgotten, because it has lost its data.
+    /// Remembers the voters while this build speaks a newer version than the cluster. A voter is forgotten if a new
+    /// node has appeared with its address or its name, because that shows that the voter has lost its data.
     pub(super) fn note_upgrade_voters(&mut self) {
         if self.state.version() >= self.speaks {
             return;
@@ -68,13 +71,15 @@ impl Replica {
         if self.raising.epoch != epoch {
             self.raising = Raising { epoch, ..Raising::default() };
         }
+        // `is_at_work` is true if this node leads, has applied its epoch's first entry, and is not giving up the lead.
         if next > self.speaks || now < self.raising.check_at || !self.consensus.is_at_work() {
             return;
         }
         // Check once per heartbeat, because step 2 needs the response to one. A longer interval would delay a new
         // cluster, which refuses many requests until its version has risen.
         self.raising.check_at = now + self.profile.heartbeat;
-        // Step 1: find the newest version that all nodes speak. `self.speaks` is the newest version of this build.
+
+        // Warn once if a voter that was replaced during the upgrade holds the version back.
         let awaited = self.awaited_former_voter();
         if let Some((voter, stand_in)) = awaited.filter(|_| awaited != self.raising.awaited) {
             self.warn(format!(
@@ -83,6 +88,8 @@ impl Replica {
             ));
         }
         self.raising.awaited = awaited;
+
+        // Step 1: find the newest version that all nodes speak, and the time since which they do.
         let spoken = (next.0..=self.speaks.0).map(Version).take_while(|version| self.all_speak(*version));
         let Some(target) = spoken.last().filter(|_| awaited.is_none()) else {
             self.raising.since = None;
@@ -92,7 +99,9 @@ impl Replica {
             self.raising.since = Some((now, target));
         }
         let since = self.raising.since.map_or(now, |(since, _)| since);
-        // Step 2: `acked` is the time at which the leader sent the latest message that a follower has answered.
+
+        // Step 2: wait for responses to messages that were sent after that time.
+        // `acked` is the time at which the leader sent the latest message that a follower has answered.
         if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
             (self.raising.proposed, self.raising.since) = (target, None);
             effects.note(format!("the cluster version rises to {target}, because all nodes speak it"));
@@ -125,8 +134,9 @@ impl Replica {
     fn awaited_former_voter(&self) -> Option<(NodeId, NodeId)> {
         let is_back =
             |node: NodeId| self.state.session_run(node).is_some() && self.known_nodes.linked_run(node).is_some();
-        let lines = self.state.former_voters().iter();
-        let mut former = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&node| (node, stand_in)));
+        // The state lists each stand-in with all the former voters that it replaces.
+        let stand_ins = self.state.former_voters().iter();
+        let mut former = stand_ins.flat_map(|(&stand_in, replaced)| replaced.iter().map(move |&node| (node, stand_in)));
         former.find(|(node, _)| *node != self.node && self.upgrade_voters.contains(node) && !is_back(*node))
     }
 
@@ -135,6 +145,7 @@ impl Replica {
     fn all_speak(&self, version: Version) -> bool {
         let Some(conf) = self.consensus.conf() else { return false };
         let mut log_holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
+        // True if a node's session was opened by the process to which this node has a link.
         let has_current_session = |node: &NodeId| {
             let run = self.state.session_run(*node);
             let is_linked_process = run.is_some() && (run == self.known_nodes.linked_run(*node) || *node == self.node);

@@ -2,6 +2,13 @@
 //! entered in the *ledger*, the list of files that this node must keep. It is then sent to a second place, its
 //! *partner*, which is a voter or the output store.
 //!
+//! `NewFiles` is a `Procedure`, a hand-written coroutine: each call returns the next thing to wait for, and `resume`
+//! receives its result. It has three phases:
+//!
+//! 1. It reads the voters, which are the candidates for partners.
+//! 2. If the attempt has failed, it has the end of the attempt's log (what it has printed) written to a further file.
+//! 3. It transfers all files, and ends with the result of these transfers.
+//!
 //! # Invariants
 //!
 //! * The outcome of an attempt is reported after its files have a second place, or after the search for one has failed.
@@ -17,6 +24,7 @@ pub(in crate::files) struct NewFiles {
     files: Vec<FileRef>,
     /// The failed attempt whose log is still to be written to a file.
     failed_log: Option<Attempt>,
+    /// True in the last phase, in which the next response is the result of the transfers.
     is_transferring: bool,
 }
 
@@ -40,6 +48,7 @@ impl Procedure for NewFiles {
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match response {
             _ if self.is_transferring => Next::End(response),
+            // The cluster version may be too old for nodes to exchange files.
             Response::Voters(_) if !cx.voters.exchanges_files() => Next::fail("the cluster exchanges no files yet"),
             Response::Voters(_) => match self.failed_log.take() {
                 Some(attempt) => Next::Ask(Request::KeepLog(attempt)),

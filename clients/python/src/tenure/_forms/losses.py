@@ -7,6 +7,9 @@ The sender of a value uses :func:`loss_in` to learn whether anything is lost. :f
 that the receiver will get.
 
 A class for which ``decoder_of`` finds a decoder is sent as a JSON object with the key ``TAG``, and so keeps its type.
+A dictionary travels as a plain JSON object if ``is_plain_object`` is true for it. Any other dictionary has a special
+encoding, in which its keys and values keep their types. ``as_builtin`` converts numbers of numpy and lazy strings of
+Django to built-in values, and returns everything else unchanged.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ def as_received(value: Any) -> Any:
     if type(value) in PLAIN or decoder_of(type(value)):
         return value
     if isinstance(value, Enum):
+        # An enum that is also a string or a number, such as a `StrEnum`, is sent as that plain value.
         return value.value if isinstance(value, SCALARS) else value
     if isinstance(value, (list, tuple)):
         return [*map(as_received, value)]
@@ -46,6 +50,7 @@ def key_text(key: Any) -> str:
 def loss_in(value: Any) -> str | None:
     """Describe the first part of a value that loses its type, if there is one."""
     cls = type(value)
+    # The common cases come first: a list, or a dictionary with string keys, can lose only the types of its items.
     if cls is list:
         return _first_loss(value)
     if cls is dict and TAG not in value and TEXT.issuperset(map(type, value)):
@@ -56,9 +61,11 @@ def loss_in(value: Any) -> str | None:
         return f"a `{cls.__name__}` arrives as a list"
     if isinstance(value, Enum) and isinstance(value, SCALARS):
         return f"a `{cls.__name__}` arrives as its plain value"
+    # These are `Counter`, `OrderedDict` and `defaultdict`.
     if cls in MAPPINGS:
         return f"a `{cls.__name__}` arrives as a plain dictionary"
     if isinstance(value, dict) and is_plain_object(value):
+        # JSON turns every key into a string. That is no loss for a key that is a kind of string, unless it is an enum.
         for key in value:
             if type(key) is not str and (isinstance(key, Enum) or not isinstance(as_builtin(key), str)):
                 return f"a key of the type `{type(key).__name__}` arrives as a string"
@@ -67,4 +74,5 @@ def loss_in(value: Any) -> str | None:
 
 
 def _first_loss(items: Any) -> str | None:
+    """Describe the first loss in these items. If all of them are plain, one quick check of their types is enough."""
     return None if PLAIN.issuperset(map(type, items)) else next(filter(None, map(loss_in, items)), None)

@@ -175,6 +175,7 @@ finished line, including lines that come after an unfinished line.";
 ///
 /// If the input cannot be read or the cluster refuses the tasks. Failed lines are no error, but make the exit code 1.
 pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
+    // Turn the flags into a source of lines and a template for their tasks.
     let is_dry_run = args.input.dry_run;
     let task = args.options.task()?;
     let hook = args.hook.task_for(&task, &args.input.command_options)?;
@@ -185,6 +186,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     if is_dry_run {
         return input.dry_run();
     }
+    // Add the parts of each command that depend on the template and on the cluster, such as its environment variables.
     let input = input.complete(&settings, &frame.cluster()?).await?;
 
     // With `--job`, the lines become a job of the cluster, and the rest of this function does not apply.
@@ -216,6 +218,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         _ => input,
     };
 
+    // Set up the clients, the printer and the submitter.
     let output = frame.output.clone();
     // The run waits for a cluster without a quorum for at least as long as its tasks survive an outage.
     let outage_timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
@@ -224,15 +227,19 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let cluster = base_cluster.clone().timeout(outage_timeout).patient().noting(move |note| output.note(note));
     let printer = LinePrinter::new(&args.results, frame, Some(outage_timeout))?;
     let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
-    // `side_client` serves the background work. It reads the progress without the long timeout.
+    // `side_client` serves the background work. It reads the progress without the long timeout. `progress` holds the
+    // latest progress that a command has reported, for the collector to show.
     let (side_client, progress) = (base_cluster.clone(), RefCell::new(None));
     let submitter = LineSubmitter {
+        // The session to which the tasks are attached. It outlasts any outage that they are meant to survive.
         presence: WaitingSession::new(base_cluster, "map", outage_timeout).for_task(&settings),
+        // Uploads the files of `--send`.
         uploader: Uploader::new(cluster.clone(), None, input.packed(), &frame.output),
         cluster: cluster.clone(),
         settings,
         open: OpenTasks::default(),
         backlog: PrintBacklog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
+        // Tells the user when the run waits because the cluster is full.
         shortage: QuotaNotes::new(frame.output.clone()),
         stopping: CancellationToken::new(),
     };
@@ -244,6 +251,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     // expires. Then cancel any unfinished tasks, and send the last acknowledgements.
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut input_items, recorded_sender).fuse());
+        // Build the half that waits for the results and prints them. `folder` is the directory of `--results`.
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
         let acknowledgements = Acknowledgements::new(side_client.clone().timeout(outage_timeout).patient(), folder);
         let waiter =
@@ -259,6 +267,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             failures_left: args.max_failures.map(NonZeroU64::get),
         };
 
+        // Run both halves.
         let submit_and_print = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
         // A Ctrl-C after the first signal ends the process even during the clean-up. `unread` resolves when the reader
@@ -278,6 +287,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
 
+        // Clean up, unless the user insists on exiting with a further Ctrl-C.
         let clean_up = async {
             if !matches!(ended, MapEnd::Finished(Ok(()))) {
                 let is_stdout_open = !matches!(ended, MapEnd::Interrupted(Exit::UNREAD));
@@ -292,6 +302,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         }
         ended
     };
+
+    // End the session, and report how the run has ended.
     submitter.presence.end().await;
     // Warn if the results directory also has files of other runs.
     let first_line = 1;

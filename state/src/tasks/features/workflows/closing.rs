@@ -36,8 +36,10 @@ impl Tasks {
     pub(in crate::tasks) fn begin_closing(&mut self, id: TaskId, has_result: bool) {
         // The task stops sleeping or pausing.
         self.workflows.take_standing(id);
-        // If the task is itself an undo task, its outcome is recorded in the step that it undoes. A result clears an
-        // earlier failure, and a missing result records one.
+
+        // The task may itself be an undo task, which undoes a step of another task. If it ends without a result, that
+        // step is marked as having a failed undo. If it succeeds after such a failure, for example as a replay, the
+        // mark is cleared, and the other task's record need not be kept for it any more.
         if has_result {
             let undone = self.workflows.failed_to_undo(id);
             self.workflows.edit_failed_undo(id, |step| step.has_failed_undo = false);
@@ -45,11 +47,15 @@ impl Tasks {
         } else if let Some(undone) = self.undo.undone_by(id) {
             self.note_failed_undo(undone, id);
         }
-        // Leftovers are children from before a restart of the task that have not stopped yet.
+
+        // A plain task, which has neither steps nor a parent, never closes. The exception is a task with *leftovers*:
+        // children from before a restart of the task that have not stopped yet.
         let has_leftovers = self.jobs.has_leftovers(id);
         if !self.workflows.has_steps(id) && !has_leftovers && self.jobs.parent_of(id).is_none() {
             return;
         }
+
+        // Cancel the unfinished children. The task is closing if it must wait for them, or has something to undo.
         if has_result {
             // A task with a result undoes nothing, so its undo tasks are dropped.
             while self.workflows.pop_undo(id).is_some() {}
@@ -73,7 +79,8 @@ impl Tasks {
         let has_jobs = self.workflows.open_jobs_of(id).next().is_some() || self.jobs.has_leftovers(id);
         let has_children = has_jobs && !is_on(Bug::UndoesBesideChildren);
         // The undo records of the last attempt are newer than all steps, so they are undone first.
-        // `undo_next` submits the task of such a record, and returns false if there is none.
+        // `undo_next` submits the task of such a record, and returns false if there is none. The closing task gets no
+        // further attempt (`NEVER`), and the undo task starts without a delay (`ZERO`).
         if has_children || self.undo_next(id, ClusterTime::NEVER, Duration::ZERO, step) || self.undo_step(id, step) {
             return;
         }
@@ -117,12 +124,13 @@ impl Tasks {
         undo.options.is_patient = self.version >= Version::V9;
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
         undo.options.undone_step = (self.version >= Version::V10).then(undone);
+        // The closing task gets no further attempt, and the undo task starts without a delay.
         let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
         true
     }
 
-    /// Records that an undo task has ended without a result, if it belongs to a step of this task.
+    /// Records that the undo task `by` has ended without a result, if it belongs to a step of the task `id`.
     fn note_failed_undo(&mut self, id: TaskId, by: TaskId) {
         let undone = self.workflows.steps_after(id, "").find(|stored| stored.record.undone_by == Some(by)).cloned();
         if let Some(stored) = undone {
@@ -212,6 +220,7 @@ impl Tasks {
         if let Some(children) = &record.children {
             self.jobs.remove_owned(children.job, task);
         }
+        // Children that the step has taken over from before a replay go back to their original parent, or are removed.
         self.release_former(task, record.former_children);
     }
 }

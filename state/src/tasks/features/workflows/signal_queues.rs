@@ -9,11 +9,18 @@
 //! queued or taken, and the rows of all tasks are in `workflows.inbox`. A taken signal can *return* to the queue, for
 //! example because the handler has cancelled the wait that took it (see `withdrawals`).
 //!
+//! The rows of a task are numbered. Suppose that two signals arrive and get the numbers 1 and 2. When a wait takes the
+//! first one, its row moves to number 3, loses its value, and remembers `queued_as = 1`. If the signal returns, its row
+//! moves back to number 1, ahead of the second signal. So queued rows are in the order of their arrival, and taken rows
+//! are in the order in which they were taken.
+//!
+//! Rows also pass between tasks. A replay gets them through `copy` and `merge_ids`. When signal-with-start begins the
+//! next task for an idempotency key, that task gets them from the previous one through `pass_on` or `copy_ids`.
+//!
 //! # Invariants
 //!
 //! * A taken signal stays without its value, so that a duplicate of it is recognised.
-//! * The rows of a task are numbered. A signal gets the next number when it arrives, and moves to a new number when it
-//!   is taken. Its first number stays free, so that the signal can return to its old position.
+//! * The number that a taken signal had in the queue stays free, so that the signal can return to its old position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,6 +45,7 @@ pub(super) struct SignalQueues {
     pub(super) rows: Table<QueuedSignal>,
     /// The numbers of the untaken signals, by their names.
     queued: OrdSet<(TaskId, Arc<str>, u64)>,
+    /// The numbers of the taken signals.
     taken: OrdSet<(TaskId, u64)>,
     /// The names and ids of all rows.
     ids: OrdSet<(TaskId, Arc<str>, Arc<str>)>,
@@ -142,6 +150,7 @@ impl SignalQueues {
         self.forget_old_ids(task);
     }
 
+    /// Removes the oldest taken signals beyond the limit. Duplicates of them are not recognised afterwards.
     fn forget_old_ids(&mut self, task: TaskId) {
         while self.usage(task).taken > KEPT_SIGNAL_IDS {
             let &(_, oldest) = self.taken.get_next(&(task, 0)).expect("the load agrees with the index");
@@ -160,7 +169,8 @@ impl SignalQueues {
         }
     }
 
-    /// Gives a new task the rows of an earlier one. The `returned` signals get their numbers and values back.
+    /// Gives a replay a copy of the rows of the original task. `returned` has the taken signals that go back into the
+    /// queue: their values, by the numbers that they had there.
     pub(super) fn copy(&mut self, from: TaskId, to: TaskId, mut returned: BTreeMap<u64, Bytes>) {
         for number in Vec::from_iter(self.numbers(from)) {
             let signal = self.rows[&(from, number)].clone();
@@ -173,7 +183,7 @@ impl SignalQueues {
         }
     }
 
-    /// Moves all rows of a task to a new one.
+    /// Moves all rows of a done task to the next task with its idempotency key.
     pub(super) fn pass_on(&mut self, from: TaskId, to: TaskId) {
         for number in Vec::from_iter(self.numbers(from)) {
             let signal = self.remove(from, number);
@@ -192,8 +202,9 @@ impl SignalQueues {
         }
     }
 
-    /// Lets the task `to`, which has its own rows, also recognise duplicates of the signals of `from`. `held` has the
-    /// signals that the waits of `to` have taken, by the numbers that they had in the queue.
+    /// Lets the replay `to`, which has its own rows, also recognise duplicates of the signals of `from`, a later task
+    /// with the same idempotency key. `held` has the signals that the waits of `to` have taken, by the numbers that
+    /// they had in the queue.
     pub(super) fn merge_ids(&mut self, from: TaskId, to: TaskId, held: &BTreeSet<u64>) {
         for number in Vec::from_iter(self.numbers(from)) {
             let signal = QueuedSignal { value: None, queued_as: None, ..self.rows[&(from, number)].clone() };

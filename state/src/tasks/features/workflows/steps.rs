@@ -1,17 +1,22 @@
-//! The rules that all operations on steps share, and the steps whose code a handler runs (W1, W2 and W7 in
-//! `docs/internals/rules.md`).
+//! The entry point for all operations on the steps of a workflow, and the rules for steps that run code (W1, W2 and W7
+//! in `docs/internals/rules.md`).
+//!
+//! Suppose that a handler runs the step `charge`. Before the step's code runs, the attempt may send the action `Undo`,
+//! which records the task that would refund the charge. Afterwards it sends `Store` with the value, or `Fail` with the
+//! error. The first outcome stays, so later attempts find it and skip the code.
+//!
+//! `State::change_step` dispatches each action. Sleeps, signals and children are handled in the neighbouring files. The
+//! actions in this file work on a copy of the step: `reach_step` returns the copy, `admit_step` checks the limits and
+//! the quota, and `Workflows::put` stores it. A step is *reached* once an attempt has come to it, which sets `began`.
+//! It can exist earlier, because a client may send a signal ahead of the wait.
 //!
 //! The steps of accepted tasks may exceed the quota by a margin, as their results may. Otherwise parents could fill the
-//! cluster, and leave no capacity for the children that they need in order to finish. The children of a root task may
-//! use only half of that margin, so that the rest remains for the trees that have already begun.
+//! cluster, and leave no capacity for the children that they need in order to finish. The children of a task without a
+//! parent begin a new tree of tasks, and may use only half of that margin. The rest remains for the existing trees.
 //!
 //! In this file, the parameter `step` is the context of the current command (its time, its revision and its changes).
-//! The step of the workflow is `target` or `stored`.
-//!
-//! `State::change_step` dispatches each action. The actions in this file work on a copy of the step: `reach_step`
-//! returns the copy, `admit_step` checks the limits and the quota, and `Workflows::put` stores it. A step is *reached*
-//! once an attempt has come to it, which sets `began`. It can exist earlier, because a client may send a signal ahead
-//! of the wait. A branch with `is_on(Bug::…)` is a deliberate bug that only tests switch on.
+//! The step of the workflow is `target` or `stored`. `require(condition, code, number)` refuses the request unless the
+//! condition holds, and `number` is a detail for the message, or zero.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +51,8 @@ pub(super) struct TargetStep<'a> {
 struct ReportedEnd {
     outcome: StepOutcome,
     error_detail: Option<String>,
+    /// True if the value only records whether the task takes the old or the new branch of code that a deployment has
+    /// changed.
     is_patch: bool,
 }
 
@@ -71,7 +78,7 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         check_name(name)?;
-        // A plain signal, which is stored in the step with its name, may go to the replay of the task instead.
+        // A signal that is not queued is stored as the step with its name. It may go to the task's replay instead.
         let task =
             if let StepAction::Signal(value) = action { self.tasks.receiver_of_plain(task, name, value) } else { task };
 
@@ -83,16 +90,18 @@ impl State {
         let pauses = &Pauses::default();
         let target = TargetStep { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
 
-        // Read what the response needs from the state before the action.
+        // Read what the response needs from the state before the action. It tells an attempt if its worker is drained.
+        // `Signal` and `Skip` come from other clients, which have no use for that.
         let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
-        // The action may replace a queued signal that the handler could not read (see `remedies`). Such a signal has no
-        // step of its own, so the response then has the wait that took it.
+        // If the handler could not read a queued signal, the action may replace that signal's value (see `remedies`). A
+        // queued signal has no step of its own, so the response then shows the wait that took it.
         let unread_wait_name = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
 
-        // `metadata` has the keys and counters that the effects of a step may write.
+        // Perform the action. `metadata` has the keys and counters that the effects of a step may write.
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
         match action {
+            // The actions of a step that runs code.
             StepAction::Undo { fence, by } => tasks.begin_undoable(target, *fence, by, step.time),
             StepAction::Store { fence, value, effects, took } => {
                 let outcome = StepOutcome::Value(value.clone());
@@ -113,6 +122,7 @@ impl State {
                 tasks.store_step(target, (*fence, *took), reported_end, (&[], &mut metadata), step)
             }
             StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
+            // The waits: for a time, for a signal, or for the first of the several things that `of` names.
             &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, (StepKind::Sleep, &[]), until, step),
             &StepAction::AwaitSignal { fence, until } => {
                 tasks.begin_wait(target, fence, (StepKind::Signal, &[]), until, step)
@@ -121,16 +131,20 @@ impl State {
                 check_sources(name, of)?;
                 tasks.begin_wait(target, *fence, (StepKind::Signal, of), *until, step)
             }
+            // The step's code has failed, and runs again after `pause`.
             StepAction::Retry { fence, tries, message, pause } => {
                 tasks.record_failed_try(target, *fence, (*tries, message), *pause, step.time)
             }
+            // A client queues one of many signals with this name.
             StepAction::Send { id, value } => return tasks.send(target, id, value, step).map(|()| Answer::Ok),
             StepAction::Children { fence, part } => tasks.add_children(target, *fence, part, step),
             StepAction::Signal(value) => tasks.signal(target, value, step),
             StepAction::Withdraw { fence, is_cancelled, requeued_as } => {
                 tasks.withdraw(target, *fence, (*is_cancelled, requeued_as.as_deref()), step)
             }
+            // The step has won a race between concurrent branches of the handler.
             StepAction::Win { fence, losers, is_open } => tasks.record_win(target, *fence, (losers, *is_open)),
+            // A client ends a sleep, or lets a wait for a signal time out.
             StepAction::Skip => tasks.skip(target, step),
         }?;
 
@@ -193,25 +207,34 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let mut stored = self.reach_step(target, StepKind::Run)?;
+        // The first outcome stays. Only the deliberate bugs overwrite it.
         let may_overwrite =
             matches!(stored.record.outcome, Some(StepOutcome::Error(_))) && is_on(Bug::ForgetsStepErrors);
         if stored.record.outcome.is_some() && !may_overwrite && !is_on(Bug::StoresStepsTwice) {
             return Ok(());
         }
+
+        // Complete the copy of the step.
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         // The state may hear of a step only when it ends, so its beginning is derived from its duration.
         stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
         (stored.record.attempt, stored.record.error_detail, stored.record.blamed_by) = (attempt, error_detail, None);
         stored.record.end(outcome, step.time);
+        // The step has ended, so any delay before a further try is cleared.
         (stored.until, stored.record.is_patch) = (None, is_patch);
         if self.version >= Version::V9 {
+            // The step remembers the hashes of the keys that its effects set or remove.
             stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
         }
+
+        // Check the step and its effects. Older cluster versions do not count the effects against this allowance.
         self.workflows.admit_step(target, &stored.record)?;
         check_result(&[], effects).map_err(Refused::Invalid)?;
         if self.version >= Version::V10 {
             target.check_room(effects.iter().map(TaskEffect::size).sum())?;
         }
+
+        // Apply the effects, which may still be refused, and then store the step.
         metadata.perform(effects, step)?;
         self.workflows.put(target.task, stored);
         // Numbers the step in the order in which the steps end, so that later attempts see the same order.
@@ -247,12 +270,12 @@ impl Tasks {
         if self.version >= Version::V9 {
             // The step got its number when the client's request created it, which is too early. `reached_after` records
             // where it belongs: after the steps that exist at this moment, and after other steps that were reached
-            // late.
+            // late. Its parts are the current number of steps, and a rank among the steps that were reached late.
             let last = self.workflows.steps_after(target.task, "").filter_map(|it| it.record.reached_after).max();
             let rank = last.map_or(0, |(_, rank)| rank.saturating_add(1));
             record.reached_after = Some((self.workflows.size(target.task).steps, rank));
         }
-        // A withdrawn wait keeps its timeout.
+        // A wait for a signal that an attempt has withdrawn also counts as not reached. It keeps its timeout.
         Ok(StoredStep { record, until: unreached.and_then(|stored| stored.until).filter(|_| kind == StepKind::Signal) })
     }
 
@@ -262,8 +285,8 @@ impl Tasks {
         let Some(grant) = grant.filter(|grant| grant.fence == fence || is_on(Bug::StepsWithoutFence)) else {
             return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
         };
-        // Undo records are undo tasks that an attempt has stored outside of steps. The end of the attempt may run them,
-        // and could then undo a side effect whose step stays stored.
+        // An attempt can also store undo tasks outside of steps, as *undo records*, and may then change no more steps.
+        // The end of the attempt may run these tasks, and could undo a side effect whose step stays stored.
         require(!self.undo.has_records(id), RefusalCode::STEP_AFTER_UNDO, 0)?;
         Ok(grant.number)
     }
@@ -281,10 +304,13 @@ impl Tasks {
     ///
     /// The task is also detached from the session of its submitter, because it may wait for a year.
     pub(super) fn note_step_change(&mut self, id: TaskId, is_progress: bool) {
+        // If the task belongs to a run of a schedule whose runs must not overlap, the next run has to wait for it even
+        // while it sleeps.
         self.keep_key_of_schedule(id);
         let record = self.records[&id].record();
         let resets_retries =
             is_progress && (record.failures, record.deaths) != (0, 0) && !is_on(Bug::StepsKeepFailures);
+        // After the first change of a step, the record needs an edit only to reset the retries.
         if record.options.has_steps() && !resets_retries {
             return;
         }
@@ -338,6 +364,7 @@ impl Workflows {
         require(all <= MAX_STEP_VALUES, RefusalCode::LARGE_STEPS, all as u64)
     }
 
+    /// Stores a step, together with its undo task if one is given.
     pub(super) fn put_with_undo(&mut self, task: TaskId, mut stored: StoredStep, undo: Option<&TaskDefinition>) {
         if let Some(by) = undo {
             let undo = StepUndo { step: stored.record.name.as_str().into(), by: Arc::new(by.clone()) };
