@@ -3,18 +3,19 @@
 //! The master computes a worker's load from its ledger. An entry is added as soon as a grant is proposed, so the next
 //! placement does not use the same slot again while that grant is still in flight through the log.
 //!
-//! | stage | takes a slot | holds resources |
-//! |---|---|---|
-//! | expected, reserved, running | yes | yes |
-//! | finishing | no | no |
-//! | stopping | no | yes |
+//! | stage | meaning | takes a slot | holds resources |
+//! |---|---|---|---|
+//! | expected | an early grant is in flight | yes | yes |
+//! | reserved | an ordinary grant is in flight | yes | yes |
+//! | running | the grant is applied | yes | yes |
+//! | finishing | the result is in flight | no | no |
+//! | stopping | the attempt has lost its grant, and may still run | no | yes |
 //!
-//! The stage `reserved` means that the grant is in flight through the log. It has nothing to do with the reservation of
-//! resources for a waiting task (an earmark). An *entry* is an entry of the ledger, unless it is called a log entry.
+//! An *early grant* is in the same log entry that records the task. Until that log entry is applied, the task has no
+//! id, and a *ticket* identifies it. The stage `reserved` has nothing to do with the reservation of resources for a
+//! waiting task (an earmark).
 //!
-//! The stage `expected` means that an *early grant* is in flight, which is a grant in the log entry that also records
-//! the task. Until that log entry is applied, the task has no id, and a *ticket* identifies it. The *depth* of a task
-//! is its nesting level below its top-level ancestor.
+//! In this file, an *entry* is an entry of the ledger, unless it is called a log entry.
 //!
 //! # Invariants
 //!
@@ -46,7 +47,7 @@ struct Sums {
     resources: Resources,
 }
 
-/// The number of taken slots for each depth.
+/// The number of taken slots for each nesting depth of tasks. Failure hooks have their own depth, the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SlotsByDepth(pub(super) [usize; Depth::HOOK.index() + 1]);
 

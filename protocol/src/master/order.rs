@@ -3,22 +3,26 @@
 //! A *placement* is one pass in which the master assigns ready tasks to workers. Millions of tasks may be ready while
 //! only a few slots are free, so the placement must find the next task without sorting or visiting all of them.
 //!
-//! Each task class has a sorted queue, and a heap holds the first task of each queue. The placement calls
-//! [`PlacementOrder::next`] until the workers are full, and [closes](PlacementOrder::close) the queues for which no
-//! worker is left. A tenant's *share* is the fraction of the cluster that its attempts hold, and a *rival* is another
-//! submitter or tenant.
+//! Tasks that can be treated alike form a *task class*, which has a sorted queue. The placement adds these queues, and
+//! a heap holds the first task of each. Then it repeats these steps until the workers are full:
 //!
-//! A *task class* is a set of ready tasks that can be treated alike, and a *worker search* finds the workers for one or
-//! more classes. A *turn* is the sequence number of a submitter's or tenant's last grant. To *backfill* is to use
-//! reserved resources and finish before their owner needs them.
+//! 1. [`PlacementOrder::next`] returns the best task.
+//! 2. The placement looks for a worker for it, with the *worker search* of its class. Several classes can share a
+//!    search, which this file knows only by its number.
+//! 3. If there is no worker, the placement [closes](PlacementOrder::close) all queues with that search. Or it calls
+//!    `skip` to reach a shorter task, which may *backfill*: use reserved resources, and finish before they are needed.
 //!
-//! The orders are tuples. A `QueuePosition` is `(Reverse(priority), task)`, and a `TaskRank` is `(Reverse(priority),
-//! run time, task)`, where the run time is zero except for tasks that are suspected of killing their workers. So `.0.0`
-//! of either is the priority, and `.2` of a rank is the task. A smaller task id means an older task.
+//! A closed queue should cost nothing more. So the successor of a returned task enters the heap only at the next call.
+//! Until then, the field `to_advance` remembers its queue.
 //!
-//! `next` has two sources. Usually `next_by_priority` takes the best task from the heap `heads`. If the priorities
-//! differ and the oldest task is due, `oldest` takes a task from `Ages`. Both read a queue lazily: they note it in
-//! `unread`, and put its next task on their heap only at their next call.
+//! Usually, `next_by_priority` chooses the task. Among equal priorities, it prefers the submitter and the tenant with
+//! the smallest *share*, the fraction of the cluster that their attempts hold, and then with the earliest *turn*, the
+//! sequence number of their last grant. So that low priorities do not starve, `oldest` occasionally chooses instead. It
+//! uses a second heap, in `Ages`.
+//!
+//! The sort keys are tuples, and a smaller task id means an older task. A `QueuePosition` is
+//! `(Reverse(priority), task)`. A `TaskRank` is `(Reverse(priority), run time, task)`, where the run time is zero
+//! except for tasks that are suspected of killing their workers.
 //!
 //! # Invariants
 //!
@@ -67,7 +71,7 @@ pub(super) struct PlacementOrder<'a> {
     heads: BinaryHeap<Reverse<(QueueHead, usize)>>,
     /// The queue of the task that was returned last, with the share rank of its tenant. The next task of that queue is
     /// read only if its search stays open.
-    unread: Option<(usize, ShareRank)>,
+    to_advance: Option<(usize, ShareRank)>,
     /// True for each worker search whose workers are all full.
     closed: Vec<bool>,
     /// The searches in which a task was skipped.
@@ -126,7 +130,7 @@ struct Ages<'a> {
     /// demand.
     lists: Vec<(usize, i32, Option<Ranks<'a>>)>,
     /// The list of the last task. Its next task is read only if its search stays open.
-    unread: Option<usize>,
+    to_advance: Option<usize>,
 }
 
 impl<'a> ReadyTasks<'a> {
@@ -150,12 +154,14 @@ impl<'a> ReadyTasks<'a> {
         }
     }
 
-    /// Calls `visit` for the first task of each of the lowest priorities, at most [`PRIORITIES_MAX`].
+    /// Calls `visit` for the first task of each priority, from the lowest one upwards, for at most [`PRIORITIES_MAX`]
+    /// priorities.
     fn visit_firsts(self, visit: impl FnMut(TaskRank)) {
         match self {
             Self::Fresh(queue, unplaceable) => {
                 let first = |place: QueuePosition| {
-                    rank_if_placeable(place, unplaceable).or_else(|| self.with_priority(place.0.0).next())
+                    let (Reverse(priority), _) = place;
+                    rank_if_placeable(place, unplaceable).or_else(|| self.with_priority(priority).next())
                 };
                 queue.firsts().take(PRIORITIES_MAX).filter_map(first).for_each(visit);
             }
@@ -163,14 +169,17 @@ impl<'a> ReadyTasks<'a> {
                 // Walks backwards through the set, from the last task of one priority to the last task of the next
                 // higher priority.
                 let lasts = std::iter::successors(ranks.last(), |last| ranks.range(..begin_of(last.0)).next_back());
-                lasts.take(PRIORITIES_MAX).filter_map(|last| self.with_priority(last.0.0).next()).for_each(visit);
+                lasts
+                    .take(PRIORITIES_MAX)
+                    .filter_map(|&(Reverse(priority), ..)| self.with_priority(priority).next())
+                    .for_each(visit);
             }
         }
     }
 
     /// Returns the tasks with this priority.
     fn with_priority(self, priority: i32) -> Ranks<'a> {
-        Box::new(self.starting_at(priority, TaskId(0)).take_while(move |rank| rank.0.0 == priority))
+        Box::new(self.starting_at(priority, TaskId(0)).take_while(move |&(Reverse(own), ..)| own == priority))
     }
 
     /// Returns the tasks from this place on, without visiting the earlier ones.
@@ -198,8 +207,9 @@ impl<'a> ReadyTasks<'a> {
 
     fn lowest_priority(self) -> Option<i32> {
         match self {
-            Self::Fresh(queue, _) => queue.firsts().next().map(|place| place.0.0),
-            Self::Returned(ranks) => ranks.last().map(|rank| rank.0.0),
+            // `firsts` yields the first task of each priority, from the lowest priority upwards.
+            Self::Fresh(queue, _) => queue.firsts().next().map(|(Reverse(priority), _)| priority),
+            Self::Returned(ranks) => ranks.last().map(|&(Reverse(priority), ..)| priority),
         }
     }
 }
@@ -216,18 +226,20 @@ impl<'a> PlacementOrder<'a> {
         self.closed.resize(self.closed.len().max(search + 1), false);
         let requirements = class.requirements;
         self.has_tenants |= requirements.has_share();
+        // A *rival* has another submitter or tenant. If any two classes differ, one of them differs from the first.
         if let Some(first) = self.queues.first().filter(|it| it.class.requirements.is_rival_of(requirements)) {
             self.has_rivals = true;
             self.has_rival_submitters |= first.class.requirements.submitter != requirements.submitter;
         }
-        if let Some(head) = tasks.first() {
-            let highest = head.0.0;
+
+        // Widen the range of priorities, and put the queue's first task on the heap.
+        if let Some((Reverse(highest), _, first_task)) = tasks.first() {
             let lowest = if self.has_mixed_priorities() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
             // A lower bound is enough here, because `next_by_priority` computes the real share rank.
             let share_rank = [(0, 0), (0, turns.last_turn(ShareLevel::Tenant, requirements))];
-            self.heads.push(Reverse(((head.0, share_rank, head.2), self.queues.len())));
+            self.heads.push(Reverse(((Reverse(highest), share_rank, first_task), self.queues.len())));
         }
         self.queues.push(ClassQueue { class, tasks, rest: None, comparisons_left: COMPARISONS_MAX, search });
     }
@@ -247,18 +259,20 @@ impl<'a> PlacementOrder<'a> {
     /// able to backfill.
     pub(super) fn skip(&mut self, last: NextTask<'a>, live_tasks: &'a LiveTasks) {
         self.skipped.insert(last.search);
-        // Clearing `unread` drops the rest of a list or queue from this placement. For a task that was chosen by its
-        // age, no later task of its list is compared.
+        // Clearing `to_advance` drops the rest of a list or queue from this placement. For a task that was chosen by
+        // its age, no later task of its list is compared.
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
-            ages.unread = None;
-        } else if let Some((number, _)) = self.unread {
+            ages.to_advance = None;
+        } else if let Some((number, _)) = self.to_advance {
             let ClassQueue { tasks, rest, comparisons_left, .. } = &mut self.queues[number];
+            // Continue the queue at the first task whose time limit is shorter. Each comparison uses up a part of the
+            // queue's budget. Without such a task, the queue is dropped.
             let too_long = last.class.time_limit.unwrap_or(Duration::MAX);
             let mut later =
                 tasks.time_limits_after(last, live_tasks).take(*comparisons_left).inspect(|_| *comparisons_left -= 1);
             match later.find(|(_, limit)| limit.is_some_and(|limit| limit < too_long)) {
                 Some(((priority, task), _)) => *rest = Some(tasks.starting_at(priority.0, task)),
-                None => self.unread = None,
+                None => self.to_advance = None,
             }
         }
     }
@@ -303,11 +317,13 @@ impl<'a> PlacementOrder<'a> {
             // tenants.
             let of_submitter = if self.has_rival_submitters { rank_at(ShareLevel::Submitter) } else { (0, 0) };
             let share_rank = [of_submitter, rank_at(ShareLevel::Tenant)];
+            // Grants have raised the rank since this head was pushed, so another head may now be better.
             if share_rank > rank_in_heap {
                 self.heads.push(Reverse(((priority, share_rank, task), number)));
                 continue;
             }
-            self.unread = Some((number, share_rank));
+            self.to_advance = Some((number, share_rank));
+            // Leave the task out if `oldest` has already returned it.
             if !self.has_mixed_priorities() || self.returned.insert(task) {
                 return Some(NextTask { task, priority: priority.0, class, is_aged: false, search });
             }
@@ -315,9 +331,9 @@ impl<'a> PlacementOrder<'a> {
         None
     }
 
-    /// Puts the next task of the `unread` queue on the heap, and then pops the best task with the index of its queue.
+    /// Puts the next task of the `to_advance` queue on the heap, and then pops the best task with its queue's index.
     fn pop_head(&mut self) -> Option<(QueueHead, usize)> {
-        if let Some((number, share_rank)) = self.unread.take()
+        if let Some((number, share_rank)) = self.to_advance.take()
             && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[number]
             && !self.closed[*search]
             && let Some((priority, _, next)) = next_after_first(rest, || tasks.ranks())
@@ -349,12 +365,12 @@ impl<'a> Ages<'a> {
                 lists.push((number, priority, None));
             });
         }
-        Self { heads: heads.into(), lists, unread: None }
+        Self { heads: heads.into(), lists, to_advance: None }
     }
 
     /// Returns the oldest task, the number of its task class, and its priority.
     fn pop(&mut self, queues: &[ClassQueue<'a>], closed: &[bool]) -> Option<(TaskId, usize, i32)> {
-        if let Some(list) = self.unread.take()
+        if let Some(list) = self.to_advance.take()
             && let (number, priority, rest) = &mut self.lists[list]
             && !closed[queues[*number].search]
             && let Some((.., next)) = next_after_first(rest, || queues[*number].tasks.with_priority(*priority))
@@ -362,7 +378,7 @@ impl<'a> Ages<'a> {
             self.heads.push(Reverse((next, list)));
         }
         let Reverse((task, list)) = self.heads.pop()?;
-        self.unread = Some(list);
+        self.to_advance = Some(list);
         Some((task, self.lists[list].0, self.lists[list].1))
     }
 }

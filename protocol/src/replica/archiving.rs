@@ -76,9 +76,12 @@ impl Replica {
         // This node is *dismissed* if it is neither a voter nor a learner. It also needs recent contact with a master,
         // because its view of its own role could otherwise be outdated.
         let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
+        // A dismissed node offers its files to the master before it deletes them, since cluster version 11.
         let master =
             self.known_master.map(|it| it.node).filter(|_| is_dismissed && self.state.version() >= Version::V11);
         let Some(work) = &mut self.archiving.work else { return Vec::new() };
+
+        // Send the archiver a new view only if one of these facts differs from what it was last told.
         let (catalog, roster) = (self.state.catalog(), self.state.roster());
         let quota = self.state.quota().0;
         let is_archiver_up_to_date = self.archiving.told.as_ref().is_some_and(|(stamp, told)| {
@@ -193,6 +196,7 @@ impl Replica {
 
     /// Returns true if these nodes may become the voters, as far as the files of the archive are concerned.
     pub(super) fn archive_allows(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, effects: &mut Effects) -> bool {
+        // Bundles that are only proposed as stored count, too, because their tasks are about to leave memory.
         let stored = self.state.catalog().stored_through().max(self.archiving.proposed);
         let old = self.consensus.conf().map_or(&[][..], |conf| &conf.voters);
         let is_unchanged = old.len() == voters.len() && old.iter().all(|node| voters.contains(node));
@@ -200,6 +204,7 @@ impl Replica {
         if is_unchanged || stored == 0 || is_empty || is_on(Bug::LeavesArchiveBehind) {
             return true;
         }
+
         // A node is *displaced* if another one has replaced it. Its report is ignored, because its files are gone with
         // its disk.
         let old_voters = BTreeSet::from_iter(old.iter().copied());
@@ -210,6 +215,7 @@ impl Replica {
         let heard = self.consensus.heard(now);
         self.archiving.forget_voters_that_are_down(now, old, |node| *node == self.node || heard.contains(node));
         let is_allowed = self.archiving.keeps_files(stored, old, voters, |node| heard.contains(node));
+
         // Log the wait only when it begins.
         let was_waiting = std::mem::replace(&mut self.archiving.is_change_waiting, !is_allowed);
         if !was_waiting && !is_allowed {
@@ -251,9 +257,11 @@ impl Archiving {
         if before > 0 || after > 0 {
             return after >= before.min(quorum(new.len()));
         }
+
         // No node has all files, so a voter that leaves may have the only copy of some file. A file may also exist only
         // on a voter that is down. Allow the change once the nodes have copied all that they can from each other, which
-        // shows in reports that all stop at the same file.
+        // shows in reports that all stop at the same file. A report whose `written` is below `stored` is outdated, and
+        // does not count.
         let complete_up_to =
             |node| self.reports.get(node).filter(|report| report.written >= stored).map(|it| it.complete);
         let mut leaving = old.iter().filter(|node| is_working(node) && !new.contains(node));

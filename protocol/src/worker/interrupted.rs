@@ -21,9 +21,11 @@ pub(super) struct Interrupted {
 }
 
 impl Interrupted {
-    /// Records that an attempt was running when the latest session was lost.
+    /// Records that an attempt was running when the latest session was lost. Does nothing if no session was ever
+    /// confirmed.
     pub(super) fn add(&mut self, task: TaskId, fence: Fence) {
         self.attempts.extend(self.session.map(|session| (fence, (task, session))));
+        // The list is bounded. The smallest fencing token belongs to the oldest attempt, which is dropped.
         if self.attempts.len() > GONE_MAX {
             self.attempts.pop_first();
         }

@@ -12,9 +12,14 @@
 //!    taken back when the session ends.
 //!
 //! The node *hands back* an attempt when it returns it to the master, and the master *takes back* an attempt when it
-//! revokes it. The master knows the inner `Worker`, the field `machine`, like the worker of any node.
-//! `OutsideWorker::step` runs it and keeps the program's lease, and `pass_on` converts its effects. `shortened` reduces
-//! a duration by the margin for different clock rates.
+//! revokes it.
+//!
+//! `OutsideWorker` wraps that `Worker`, in its field `machine`, and the master treats it like the worker of any node.
+//! The wrapper adds the program's lease, in `step`. `pass_on` converts the inner worker's effects, so that its messages
+//! name the external worker as their sender.
+//!
+//! Clocks may run at slightly different rates. Before the program's time to live is compared with the end of the
+//! session, it is therefore `shortened` by the greatest difference that is allowed.
 //!
 //! # Invariants
 //!
@@ -177,7 +182,7 @@ impl OutsideWorker {
         worker
     }
 
-    /// Handles a heartbeat.
+    /// Notes a heartbeat, unless the lease has already ended. `step` answers it once the session lasts long enough.
     pub(super) fn hear(&mut self, now: Nanos, number: u64) {
         if self.lease_end.is_some_and(|lease_end| now < lease_end) {
             self.unanswered = Some(number);
@@ -187,6 +192,8 @@ impl OutsideWorker {
     /// Handles an input of the state machine. Returns false if the worker has ended.
     pub(super) fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) -> bool {
         let mut inner = Effects::new();
+
+        // The program's lease has just run out.
         if self.lease_end.take_if(|lease_end| *lease_end <= now).is_some() {
             // Without a master, the node answers no heartbeat, so the silence says nothing about the program. If it has
             // attempts that survive outages, end the worker here without handing them back, so that the program can
@@ -201,11 +208,14 @@ impl OutsideWorker {
             // returned.
             self.machine.step(now, Input::Drain, &mut inner);
         }
+
         self.machine.step(now, input, &mut inner);
         self.pass_on(inner, effects);
+        // Attempts that were granted ahead of a free slot (prefetched) are recalled if they have waited too long.
         if let Some(fence) = self.machine.prefetch.take_recall(now) {
             self.tell(ExternalWorkerEvent::Recall(fence), effects);
         }
+
         let end = self.machine.session_end();
         // A heartbeat is answered only if the session outlasts the lease that the response gives to the program.
         let is_covered = |end: Nanos| now + shortened(self.program.ttl) <= end || is_on(Bug::LeaseOutlivesSession);
@@ -213,6 +223,7 @@ impl OutsideWorker {
             self.lease_end = Some(self.former_lease.max(now + self.program.ttl));
             self.tell(ExternalWorkerEvent::Renewed(number), effects);
         }
+
         let has_lost_session = self.had_session && end.is_none();
         self.had_session = end.is_some();
         !(has_lost_session || self.machine.is_drained() || self.machine.refusal().is_some())

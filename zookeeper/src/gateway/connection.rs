@@ -25,6 +25,7 @@ use crate::words::Traffic;
 #[derive(Debug)]
 pub(super) struct GatewayConnection {
     pub(super) peer: SocketAddr,
+    /// The identities against which access lists are checked: the client's address, and the users it has proven to be.
     pub(super) caller: Caller,
     pub(super) login: Login,
     /// The password of its session, or of the one that it may open.
@@ -34,7 +35,7 @@ pub(super) struct GatewayConnection {
     /// Received bytes that are not a complete frame yet.
     pub(super) received: BytesMut,
     pub(super) requests: Requests,
-    /// The requests of the current call.
+    /// The requests that are sent to the cluster together, in the current call.
     pub(super) batch: RequestBatch,
     /// The number of pings without a reply. They do not wait behind other requests.
     pub(super) pings: usize,
@@ -44,6 +45,7 @@ pub(super) struct GatewayConnection {
     pub(super) unsent: usize,
     /// The newest zxid in a reply.
     pub(super) zxid: i64,
+    /// The numbers of received and sent frames.
     pub(super) traffic: Traffic,
     /// True if reading from the client is paused, because enough of its requests wait.
     pub(super) is_paused: bool,
@@ -92,8 +94,10 @@ pub(super) struct Requests {
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) xid: i32,
+    /// ZooKeeper's code for the operation.
     pub(super) op: i32,
     pub(super) frame: Bytes,
+    /// The position of the request in the order of arrival, over all connections.
     pub(super) ticket: ArrivalTicket,
     pub(super) at: Nanos,
 }
@@ -203,6 +207,7 @@ impl GatewayConnection {
 
     /// Appends an event. Returns the size of the buffer that has taken it, in bytes.
     pub(super) fn notify(&mut self, event: &WatchNotification) -> usize {
+        // The batch holds the event back if it must follow the reply to a read that has not been sent yet.
         let out = self.batch.held_events().unwrap_or(&mut self.out);
         event.encode(out);
         self.traffic.sent += 1;
@@ -216,7 +221,8 @@ impl GatewayConnection {
         self.traffic.sent += 1;
     }
 
-    /// Returns true if the lease allows a reply. A connection that the cluster does not know has nothing to renew.
+    /// Returns true if a reply may be sent. The client takes a reply as a sign that its session is alive, so the
+    /// session's lease must allow it. A connection that the cluster does not know has no lease to check.
     pub(super) fn may_reply(&mut self, now: Nanos) -> bool {
         self.session.as_mut().is_none_or(|session| session.current.is_none() || session.lease.allows_reply(now))
     }

@@ -2,6 +2,12 @@
 
 In this file, a *view* is the JSON status of a task, as a node returns it. ``Wait`` tells the attempt in which the code
 runs, if there is one, that it waits for a task, so that it lends its slot.
+
+There are two ways to wait. ``await task`` leaves the waiting to ``Ends``, which has one thread for all tasks of the
+client. The other methods poll with the generator ``Task._end``, which yields ``PENDING`` between its requests, and
+finally the view. ``ready`` runs that generator in this thread, and leaves out each ``PENDING``.
+
+Imports of the form ``import x as x`` are re-exports, for applications that import these names from this module.
 """
 
 from __future__ import annotations
@@ -197,6 +203,7 @@ class Task(Generic[R_co]):
                 # The task keeps its headers, so only the marks of `encode` can tell a list from several arguments.
                 body["input"] = encode(input.args, input.kwargs)
             else:
+                # The call names a function. `resolve` returns the fields of its submission first, with the input.
                 body["input"] = resolve(input, (), "task")[0]["payload_text"]
         if result is not _ABSENT:
             body["result"] = dumps(result)
@@ -259,7 +266,8 @@ class Task(Generic[R_co]):
     def _end(self, timeout: float | None) -> Steps[Any]:
         """Yield ``PENDING`` between the requests, and finally the status of the task when it has ended."""
         self._check_kind()
-        # `unserved` logs a warning if no worker can run the task.
+        # `unserved` logs a warning if no worker can run the task. It takes one task id for each task type, and the
+        # type's name does not matter for a single task.
         unserved, awaited = Unserved(), {"": self.id}
         unserved.check(self._http, awaited)  # The first check sends no request.
 
@@ -286,6 +294,7 @@ class Task(Generic[R_co]):
             )
 
     def _check_kind(self) -> None:
+        """Raise :class:`Conflict` if the submission has already shown that the task has another type."""
         if self._conflict:
             raise Conflict(self._conflict, code="conflict", hint="give each function its own key")
 

@@ -3,6 +3,13 @@
 //!
 //! A file's *partner* is the other node, or the output store, that has a second copy of it. The intent is `Pair` for an
 //! ordinary copy, and `Leave` if this node hands its files over and needs a durable copy.
+//!
+//! For example, this node has ten outputs without a known partner, and a voter already has seven of them. That voter
+//! becomes their partner, and only three files are sent.
+//!
+//! The search is a `Procedure`, which performs no I/O itself. Each step returns what it waits for, and `resume` gets
+//! the response: first the list of voters, then the answer of each voter, and finally the result of the transfers.
+//! `cx.ledger` is this node's list of needed files with their partners.
 
 use std::collections::VecDeque;
 
@@ -32,9 +39,11 @@ impl PartnerSearch {
     /// Lists the voters to ask. If only some voters are drained, a hand-over does not ask those: a copy that one of
     /// them has already would end the search before the file was offered to a voter that stays.
     fn choose_voters(&mut self, cx: &StepContext<'_>) {
+        // These are the other voters that are up, the best partner first. The argument only breaks ties.
         self.voters = cx.ranked_voters(0).into();
         let drained = self.voters.iter().filter(|voter| cx.voters.is_drained(voter.node)).count();
-        if self.intent == Intent::Leave && (1..self.voters.len()).contains(&drained) {
+        let is_partly_drained = (1..self.voters.len()).contains(&drained);
+        if self.intent == Intent::Leave && is_partly_drained {
             self.voters.retain(|voter| !cx.voters.is_drained(voter.node));
             self.has_candidate = true;
         }
@@ -52,6 +61,7 @@ impl PartnerSearch {
         }
         match self.refusal.take().filter(|_| !self.has_candidate) {
             Some(refusal) => {
+                // The ledger schedules another try for each file that still has no partner.
                 self.files.iter().for_each(|file| cx.ledger.end_retry(file.id, cx.now));
                 Next::fail(refusal)
             }

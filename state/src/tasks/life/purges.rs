@@ -59,6 +59,7 @@ impl Tasks {
             let is_waiting = stage == TaskStage::Pending && !self.in_doubt.is_held(id);
             if is_waiting || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
                 let record = stored.record();
+                // An undo task is also spared if the task that it undoes is closing.
                 let undoes_steps = record.options.undoes_step()
                     || self.undo.undone_by(id).is_some_and(|task| self.workflows.is_closing(task));
                 if !record.options.has_steps()
@@ -84,9 +85,11 @@ impl Tasks {
                 next = last_purged;
                 break;
             }
+            // `open` unpacks the record for a change. The line in its history belongs to no attempt, hence the zero.
             let record = self.records.open(id, None)?;
             record.note(step.time, 0, HistoryEvent::Cancelled);
             record.keep_for(Duration::ZERO);
+            // The task was waiting, so there is no grant to end, and no process whose end must be awaited (`Over`).
             self.end(
                 id,
                 None,
@@ -103,10 +106,14 @@ impl Tasks {
     /// Removes the records of the first done or cancelled tasks that meet the conditions, with their idempotency keys.
     pub(crate) fn remove_ended(&mut self, purge: &Purge) -> Result<Answer, Refused> {
         purge.filter.check()?;
+
+        // Visit a limited number of records. If that limit is reached, more may follow after `next`.
         let later = self.records.range((Bound::Excluded(purge.after), Bound::Unbounded));
         let visited = later.take_while(|(id, _)| purge.before.is_none_or(|before| **id < before)).take(PURGED_MAX);
         let visited: Vec<_> = visited.collect();
         let next = visited.last().filter(|_| visited.len() == PURGED_MAX).map(|(id, _)| **id);
+
+        // `may_remove` is false if a retention reason prevents this kind of removal, an operator's `CleanUp`.
         let ended =
             visited.iter().filter(|(_, stored)| matches!(stored.stage(), TaskStage::Done | TaskStage::Cancelled));
         let selected = ended.filter(|&&(&id, stored)| {

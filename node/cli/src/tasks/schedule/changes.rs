@@ -47,6 +47,7 @@ pub(super) fn earlier<'a>(
     present: &'a BTreeMap<String, Schedule>,
 ) -> Option<&'a Schedule> {
     present.get(&job.name).or_else(|| present.get(&job.former_name)).or_else(|| {
+        // `job.order` is the input of the schedule's tasks: the command, and the name of the crontab that it is from.
         let command = Some(Schedule::command_line(job.order.command.iter().map(|word| &word.0)));
         present.values().find(|known| {
             let has_other_needs = known.options.as_ref().is_some_and(|options| options.needs != new.task.needs);
@@ -66,6 +67,7 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
         FlagChange::of("--on-failure", old.on_failure.as_ref(), hook.map(|task| described(&task))),
     ];
     if let (Some(options), Ok(task)) = (&old.options, new.task.definition()) {
+        // `as_flags` always lists the same flags in the same order, so the two lists can be compared pairwise.
         let flags = as_flags(options).into_iter().zip(as_flags(&TaskOptions::from(&task)));
         all.extend(flags.map(|((flag, from), (_, to))| FlagChange::of(flag, from, to)));
         all.push(FlagChange::of("--tenant", old.tenant.as_ref(), task.options.tenant));
@@ -86,6 +88,7 @@ pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
 
 /// Returns the flags that have gone back to their defaults.
 pub(super) fn resets(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
+    // The defaults are the flags of a schedule in which nothing is set, not even the type or input of its task.
     let options = Some(TaskOptions::from(&TaskDefinition::from(TaskSpec::new("", ""))));
     let defaults = flags(&Schedule { options, overlap: Overlap::Skip, missed: Missed::Once, ..Schedule::default() });
     changed_flags(old, new).filter(|change| defaults.contains(&(change.flag, change.to.clone()))).collect()

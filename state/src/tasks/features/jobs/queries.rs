@@ -1,6 +1,9 @@
 //! Answers queries about jobs. No query becomes more expensive with the size of a job.
 //!
 //! The *members* of a job are its tasks, numbered from 1. A `MemberKey` is a job's id with such a number.
+//!
+//! A page is limited twice: `page_len` bounds the number of its rows, and `fitting_page` cuts it to the bytes that fit
+//! into one answer. The `Await` queries are answered like the plain ones, because the state itself never waits.
 
 use std::ops::Bound;
 
@@ -32,6 +35,7 @@ impl Tasks {
         let has_ended = |number: &u64| self.jobs.phase((id, *number)).is_some_and(MemberPhase::is_final);
         let numbers: Vec<u64> = match range.filter {
             MemberFilter::All => all.collect(),
+            // This stops at the first unfinished member, so that a reader gets the results in order and without gaps.
             MemberFilter::Ended => all.take_while(has_ended).collect(),
             MemberFilter::Dead => self.jobs.numbers_in_phases((id, first), &MemberPhase::DEAD, limit),
         };
@@ -60,7 +64,10 @@ impl Tasks {
     /// Returns a member, and an upper bound of its size in an answer.
     fn member_view(&self, key: MemberKey, with_output: bool) -> (MemberView, usize) {
         let record = self.record_of_member(key);
+        // The notes are the facts that are stored beside the task's record, such as its worker's warning.
         let notes = self.reports.notes_of(record.id());
+        // The summary is a short description of the member, which may be its whole input. The checks of the version
+        // below leave out the fields that older clusters do not know.
         let summary = self.jobs.members[&key].summary.to_string();
         let mut member = MemberView {
             summary_is_input: self.version >= Version::V9 && record.spec().payload == summary,
@@ -72,6 +79,8 @@ impl Tasks {
             failure: self.failure_of(record.id()).filter(|_| self.version >= Version::V10),
             ..MemberView::new(key.1, record.view())
         };
+
+        // The view of the record includes the output. If that is not wanted, take it out of the view and of the size.
         let mut bytes = record.shown_bytes() + member.fields_size();
         if !with_output
             && let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &mut member.task.state

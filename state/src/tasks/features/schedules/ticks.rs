@@ -5,12 +5,15 @@
 //! 2. It proposes the dates of many schedules in one command.
 //! 3. The state decides about each date, using the wall-clock time of that log entry as the present time.
 //!
-//! `Schedules::ticks` is the index of the schedules by their next dates. A schedule that cannot continue is *blocked*:
-//! it is in `holds` instead, with a `TickBlocker` that says what it waits for. The parameter `to` is the
-//! `TickSubmitter`, through which a date submits its task and reads the rest of the state.
+//! Suppose that an hourly schedule is due at 2:00, 3:00 and 4:00, and the cluster is down from 1:30 until 4:10. These
+//! dates are *missed*, because they passed before the end of the last outage. They are also *late*, which means more
+//! than a minute old. After a short outage, a date can be missed without being late. The schedule's setting `Missed`
+//! says what runs: all three dates, only the one at 4:00, or none. `ScheduleRecord::decide` has these rules.
 //!
-//! A date is *missed* if it passed before the end of the cluster's last outage, and *late* if it is more than a minute
-//! old. The setting `Missed` says whether all such dates run, only the last one, or none.
+//! A schedule that cannot continue is *blocked*, for example until its previous task has ended. It then moves from
+//! `Schedules::ticks`, the index by next date, to `Schedules::holds`, with a `TickBlocker` that says what it waits for.
+//!
+//! The parameter `submitter` submits the task of a date, and gives access to the rest of the state.
 //!
 //! Two rare cases also appear here. A *return* moves a schedule back after a wrong clock has moved it into the future
 //! (see `returns`). A date is *in doubt* if this cluster was restored or recovered, and the original cluster may have
@@ -106,23 +109,28 @@ impl DueDates {
 
     /// Lists the dates of a schedule that are due. Also returns the number of dates that were computed.
     fn of(name: &str, record: &ScheduleRecord, clock: LeaderClock) -> (Self, usize) {
+        // The clock has jumped forward again after a return. Skip the dates that were handled before that return.
         if let Some(next) = clock.date_before_return(record) {
             return (Self::move_only(name, record, next), 0);
         }
         let LeaderClock { now, cron, .. } = clock;
         let (timing, runs_all_missed) = (&record.schedule.timing, record.schedule.missed == Missed::All);
-        let late = UnixTime(now.0.saturating_sub(LATE_MS));
+        let late_before = UnixTime(now.0.saturating_sub(LATE_MS));
+
         // Unless the schedule runs all missed dates, the late ones are only counted, in `passed`. For an interval, they
         // are counted by division.
         let (mut next, mut passed) = (record.next, 0);
         if let (Timing::Every(span), false) = (timing, runs_all_missed) {
-            next = timing.skip_to(late, next);
+            next = timing.skip_to(late_before, next);
             passed = (next.0 - record.next.0) / u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
         }
+
+        // Walk through the remaining due dates. A late date leaves the list only when a later one is added, so the
+        // most recent date always stays in it.
         let (mut dates, mut computed) = (VecDeque::new(), 0);
         while next <= now && dates.len() < MAX_TICKS && computed < COMPUTED_MAX {
             let Some(after) = timing.after(next, cron) else { break };
-            if !runs_all_missed && dates.pop_front_if(|date| *date < late).is_some() {
+            if !runs_all_missed && dates.pop_front_if(|date| *date < late_before).is_some() {
                 passed += 1;
             }
             dates.push_back(std::mem::replace(&mut next, after));
@@ -150,9 +158,10 @@ impl Schedules {
     ///
     /// Schedules that are far behind have their own budget, so they do not delay the schedules that are on time.
     pub(crate) fn due(&self, clock: LeaderClock) -> Vec<DueDates> {
-        let late = (UnixTime(clock.now.0.saturating_sub(LATE_MS)), Arc::default());
-        let on_time = self.ticks.range(late.clone()..).take_while(|(next, _)| *next <= clock.now);
-        [self.list(on_time, clock), self.list(self.ticks.range(..late), clock)].concat()
+        // The index is sorted by date and name. With the empty name, this key divides the late dates from the others.
+        let boundary = (UnixTime(clock.now.0.saturating_sub(LATE_MS)), Arc::default());
+        let on_time = self.ticks.range(boundary.clone()..).take_while(|(next, _)| *next <= clock.now);
+        [self.list(on_time, clock), self.list(self.ticks.range(..boundary), clock)].concat()
     }
 
     /// Lists the due dates of the first of these schedules, until one budget is used up.
@@ -172,6 +181,7 @@ impl Schedules {
                     .or_insert(all.len()),
                 Timing::Every(_) => all.len(),
             };
+            // The index `all.len()` means that there is no list to copy.
             let (due, newly_computed) = match all.get(list_index) {
                 Some(same) => (DueDates { name: name.to_string(), ..same.clone() }, 0),
                 None => DueDates::of(name, record, clock),
@@ -183,14 +193,19 @@ impl Schedules {
     }
 
     /// Decides about dates that are due. Returns the number of schedules that could not continue, and try again later.
-    pub(crate) fn decide(&mut self, all: &[DueDates], calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) -> u64 {
-        let Some(now) = calendar.date_of(to.step.time) else { return 0 };
+    pub(crate) fn decide(
+        &mut self,
+        all: &[DueDates],
+        calendar: &Calendar,
+        submitter: &mut TickSubmitter<'_, '_>,
+    ) -> u64 {
+        let Some(now) = calendar.date_of(submitter.step.time) else { return 0 };
         let mut stuck = 0;
         for due in all {
             let Some(mut record) = self.record(&due.name).ok().filter(|record| record.expects(due, now)) else {
                 continue;
             };
-            record.decide(due, now, calendar, to);
+            record.decide(due, now, calendar, submitter);
             stuck += u64::from(matches!(record.tally.hold, Some(TickBlocker::Until(_))));
             self.insert(due.name.as_str().into(), record);
         }
@@ -259,8 +274,8 @@ impl ScheduleRecord {
 
     /// Applies a proposal: submits a task for each due date or skips it, according to the settings `missed` and
     /// `overlap`. If a date must wait, it becomes the next date, and the later dates are left for another proposal.
-    fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) {
-        let retry_later = Some(TickBlocker::Until(to.step.time + RETRY_AFTER));
+    fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, submitter: &mut TickSubmitter<'_, '_>) {
+        let retry_later = Some(TickBlocker::Until(submitter.step.time + RETRY_AFTER));
         self.next = due.next;
         // If the leader has found no next date, the schedule tries again later.
         self.tally.hold = retry_later.filter(|_| due.next == due.expected);
@@ -273,34 +288,41 @@ impl ScheduleRecord {
         self.tally.returned_from.take_if(|date| *date <= due.next);
 
         // Count the dates that were too late to be listed. Then skip, postpone or submit each listed one.
-        self.skip(due.passed, SkipReason::Missed, to);
+        self.skip(due.passed, SkipReason::Missed, submitter);
         for &date in &due.dates {
             let is_missed = calendar.is_missed(date);
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             // True for the most recent due date. With `Missed::Once`, it runs in place of all the missed ones.
             let is_latest_due = due.dates.last() == Some(&date) && due.next > now;
             // The unfinished task of an earlier date, if this date's task must not run beside it.
-            let earlier_task = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
-            let is_in_doubt = self.check_in_doubt(date, now, to.step.time);
+            let earlier_task = self.running(submitter.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
+            let is_in_doubt = self.check_in_doubt(date, now, submitter.step.time);
 
             match self.schedule.missed {
-                Missed::Once if (is_missed || is_late) && !is_latest_due => self.skip(1, SkipReason::Missed, to),
-                Missed::Skip if (is_missed && !is_latest_due) || is_late => self.skip(1, SkipReason::Missed, to),
+                // Only the most recent of the missed or late dates runs.
+                Missed::Once if (is_missed || is_late) && !is_latest_due => self.skip(1, SkipReason::Missed, submitter),
+                // A late date never runs. A missed one runs only if it is the most recent date and is not late.
+                Missed::Skip if (is_missed && !is_latest_due) || is_late => self.skip(1, SkipReason::Missed, submitter),
+                // Missed dates run one after the other, so this one waits for the end of the earlier task.
                 Missed::All if is_missed && earlier_task.is_some() && !is_on(Bug::SkipsMissedDates) => {
                     (self.next, self.tally.hold) = (date, earlier_task.map(TickBlocker::Behind));
                     return;
                 }
-                Missed::All if is_in_doubt && self.has_many_held(to) => {
+                // This date's task would be held for an operator, and many tasks of its type are held already.
+                Missed::All if is_in_doubt && self.has_many_held(submitter) => {
                     (self.next, self.tally.hold) = (date, retry_later);
                     return;
                 }
-                _ if to.pauses.is_draining(&self.schedule.task.spec.kind) => self.skip(1, SkipReason::Draining, to),
-                _ => match self.submit(&due.name, date, self.schedule.overlap, to) {
+                _ if submitter.pauses.is_draining(&self.schedule.task.spec.kind) => {
+                    self.skip(1, SkipReason::Draining, submitter);
+                }
+                _ => match self.submit(&due.name, date, self.schedule.overlap, submitter) {
+                    // The mark holds the new task for an operator.
                     Ok(Some(new)) if new.fresh && is_in_doubt => {
-                        to.tasks.mark_in_doubt(new.task, InDoubtMark::Start);
+                        submitter.tasks.mark_in_doubt(new.task, InDoubtMark::Start);
                     }
                     Ok(Some(_)) => {}
-                    Ok(None) => self.skip(1, SkipReason::Overlap, to),
+                    Ok(None) => self.skip(1, SkipReason::Overlap, submitter),
                     // The task was refused, for example because the cluster is full.
                     Err(_) => {
                         (self.next, self.tally.hold) = (date, retry_later);
@@ -314,16 +336,18 @@ impl ScheduleRecord {
         // If runs may overlap, a long outage is made up for in batches: the next batch waits for the last task of this
         // one.
         if due.dates.len() == MAX_TICKS && self.schedule.missed == Missed::All && calendar.is_missed(due.next) {
-            self.tally.hold = self.running(to.tasks).map(TickBlocker::Behind);
+            self.tally.hold = self.running(submitter.tasks).map(TickBlocker::Behind);
         }
     }
 
-    fn skip(&mut self, dates: u64, reason: SkipReason, to: &TickSubmitter<'_, '_>) {
+    /// Counts a number of dates as skipped, and notes the reason as the schedule's last skip.
+    fn skip(&mut self, dates: u64, reason: SkipReason, submitter: &TickSubmitter<'_, '_>) {
         if dates == 0 || is_on(Bug::DropsDatesSilently) {
             return;
         }
+        // `inherited` is set after a restore or a recovery. The original cluster may then have run the missed dates.
         let is_in_doubt = reason == SkipReason::Missed && self.inherited.is_some();
-        self.note_skip(if is_in_doubt { SkipReason::InDoubt } else { reason }, to);
+        self.note_skip(if is_in_doubt { SkipReason::InDoubt } else { reason }, submitter);
         let count = match reason {
             SkipReason::Overlap => &mut self.tally.skips.overlap,
             SkipReason::Missed | SkipReason::InDoubt => &mut self.tally.skips.missed,
