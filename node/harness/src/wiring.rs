@@ -1,5 +1,9 @@
-//! The ports and proxies of one process (a *copy*) of the user's program in a test cluster. The process gets their
-//! addresses in environment variables.
+//! The ports and proxies of one process of the user's program in a test cluster.
+//!
+//! Suppose that a test runs three processes of a web service that uses a database. Each process needs a free port to
+//! listen on. Each also reaches the database through a proxy of its own, so that the test can inject faults into the
+//! connections of one process. `Application` names the environment variables in which the program expects these ports
+//! and addresses, and `configure` sets them.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -12,12 +16,15 @@ use crate::proxy::{Proxy, ProxyState};
 use crate::settings::Application;
 use crate::{ReservedPort, reserve_ports};
 
-/// The ports and proxies of one copy. They stay the same when it restarts.
+/// The ports and proxies of one process. They stay the same when it restarts.
 #[derive(Debug)]
 pub(crate) struct Wiring {
     application: Application,
+    /// One port for each variable in `application.ports`, in the same order.
     ports: Vec<ReservedPort>,
+    /// One proxy for each pair of a variable and a target address in `application.proxies`, in the same order.
     proxies: Vec<Proxy>,
+    /// Tells all proxies of this process which fault to inject.
     pub(crate) proxy_state: watch::Sender<ProxyState>,
 }
 

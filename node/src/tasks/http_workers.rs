@@ -1,23 +1,26 @@
 //! External workers: programs in any language that are not nodes, and that fetch and run attempts over HTTP.
 //! Identifiers call them `HttpWorker` or `Outside`.
 //!
-//! This module translates their requests (`http::workers`) for the state machines in `protocol::worker`. `Workers`
-//! decides about sessions and leases, [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about
-//! each attempt.
+//! Suppose that a Python program runs the task type `resize`. The node acts as its proxy in the cluster:
 //!
-//! 1. A program registers for task types at any node, and gets a session of its own (`registration`). In cluster
-//!    version 3, it gets no session. The node then offers the program's task types and slots together with its own, and
-//!    such a worker is called a *share*.
-//! 2. The node gets attempts as for its own handlers. Their handler (`relay`) waits until the program has fetched the
-//!    attempt (`polls`) and has sent its result.
-//! 3. If the program leaves or is silent for too long, its attempts are handed back or fail.
+//! 1. The program registers at any node (`registration`). It gets a session, and a secret `id` by which it names itself
+//!    in later requests.
+//! 2. The master grants an attempt to the program, and the node starts a stand-in handler for it (`relay`). That
+//!    handler puts the attempt into the table of this file, as a `Relayed`, and waits.
+//! 3. The program fetches the attempt with a poll (`polls`). Its heartbeats ask whether the attempt must stop
+//!    (`stopped`). Requests name an attempt by its fencing token.
+//! 4. The program sends the result (`finish`), and the handler returns it. If the program leaves or is silent for too
+//!    long, the attempt fails or is handed back to the master.
 //!
-//! A worker with a session can move to another node and keep its attempts. Its time at one node is called a *stay*. An
-//! attempt that it has *brought* is one that it began at an earlier node.
+//! State machines in `protocol::worker` make the decisions: `Workers`, which `tell` reaches, about sessions and leases,
+//! [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
 //!
-//! In this file, `id` is the secret id by which a program names itself in its requests, and an `Address` identifies one
-//! stay of a worker. An attempt's `owner` is the worker to which it is granted, and its `holder` is the worker that has
-//! fetched it. They differ for shares, whose attempts are granted to the node.
+//! A program can move to another node and keep its attempts. Its time at one node is a *stay*, and an `Address`
+//! identifies one stay.
+//!
+//! In cluster version 3, a program gets no session. The node offers the program's task types and slots together with
+//! its own, so the attempts are granted to the node. Such a program is called a *share*. It has no address, so `None`
+//! in place of an `Address` stands for all shares.
 //!
 //! # Invariants
 //!
@@ -106,12 +109,13 @@ struct HttpWorkerRecord {
 /// An attempt for an HTTP worker.
 struct Relayed {
     attempt: RelayedAttempt,
-    /// The worker to which it is granted. `None` if any share may fetch it.
+    /// The worker to which it is granted. `None` if it is granted to the node, so that any share may fetch it.
     owner: Option<Address>,
+    /// The signals by which the attempt's handler follows the worker's progress, for example in stopping the attempt.
     timing: Arc<RelayTiming>,
     /// The tasks that may use the attempt's slot while its handler waits.
     loan: Loan,
-    /// The worker that has fetched it.
+    /// The secret id of the worker that has fetched it.
     holder: Option<String>,
     /// True if the response to a heartbeat has listed it in `stop`.
     has_stop_order: bool,
@@ -148,15 +152,20 @@ impl HttpWorkers {
     pub(crate) async fn stopped(&self, id: &str, held: &[Fence], stopping: &[Fence], wait: Duration) -> Vec<Fence> {
         let stopping = stopping.iter().copied().collect_tree::<BTreeSet<_>>();
         self.note_heartbeat(id, held, &stopping);
+
+        // Look up the attempts that the worker believes to be running. One must stop if it was cancelled, or if the
+        // lookup finds nothing because the worker has lost it.
         let running = held.iter().filter(|&fence| !stopping.contains(fence));
         let attempts: Vec<_> = running.map(|&fence| (fence, self.held(id, fence))).collect();
-        let ended = |attempts: &[(Fence, Option<RelayedAttempt>)]| -> Vec<Fence> {
-            let has_ended = |held: &Option<RelayedAttempt>| held.as_ref().is_none_or(|held| held.cx.is_cancelled());
-            attempts.iter().filter(|(_, held)| has_ended(held)).map(|&(fence, _)| fence).collect()
+        let to_stop = |attempts: &[(Fence, Option<RelayedAttempt>)]| -> Vec<Fence> {
+            let must_stop = |found: &Option<RelayedAttempt>| found.as_ref().is_none_or(|it| it.cx.is_cancelled());
+            attempts.iter().filter(|(_, found)| must_stop(found)).map(|&(fence, _)| fence).collect()
         };
+
+        // If none must stop yet, wait for the first cancellation.
         let cancellations: Vec<_> =
-            attempts.iter().filter_map(|(_, held)| Some(Box::pin(held.as_ref()?.cx.cancelled()))).collect();
-        if ended(&attempts).is_empty() {
+            attempts.iter().filter_map(|(_, found)| Some(Box::pin(found.as_ref()?.cx.cancelled()))).collect();
+        if to_stop(&attempts).is_empty() {
             let any_cancelled = async {
                 if cancellations.is_empty() {
                     std::future::pending().await
@@ -166,14 +175,17 @@ impl HttpWorkers {
             };
             let _ = tokio::time::timeout(wait, any_cancelled).await;
         }
-        let stop = ended(&attempts);
+
+        let stop = to_stop(&attempts);
         stop.iter().for_each(|&fence| self.note_stop_order(id, fence));
         stop
     }
 
-    /// Notes that the response to a heartbeat orders the worker to stop an attempt. That response also renews the
-    /// worker's lease, so the attempt's handler restarts its wait of one lease (see `relay`). Only the first order
-    /// restarts it, because a worker that ignores the orders would otherwise prolong the wait forever.
+    /// Notes that the response to a heartbeat orders the worker to stop an attempt.
+    ///
+    /// The handler of a cancelled attempt waits for one lease, because within that time the worker either reads the
+    /// order or loses its lease and stops everything. This response renews the lease, so `still_runs` restarts the
+    /// wait. Only the first order does, because a worker that ignores the orders would otherwise prolong it forever.
     fn note_stop_order(&self, id: &str, fence: Fence) {
         let mut table = self.table.lock();
         if let Some(relayed) =
@@ -196,9 +208,10 @@ impl HttpWorkers {
             .filter(|relayed| relayed.attempt.cx.is_cancelled() && relayed.is_running_at(id))
         {
             if stopping.contains(&relayed.fence()) {
+                // The worker is still stopping the attempt, so the handler restarts its wait.
                 relayed.timing.still_runs.notify_one();
             } else if relayed.handout.has_begun() && !held.contains(&relayed.fence()) {
-                // Cancelling this token is the signal that the worker knows of the stop.
+                // The worker had the attempt, and has dropped it. Cancelling this token ends the handler's wait.
                 relayed.timing.is_told.cancel();
             }
         }
@@ -270,7 +283,7 @@ impl HttpWorkers {
         self.update(&mut table, address);
     }
 
-    /// Gives a worker no more attempts. It keeps those that it has.
+    /// Gives a worker no more attempts, not even for its waiting parents as `close` does. It keeps those that it has.
     pub(crate) fn drain(&self, id: &str) {
         let mut table = self.table.lock();
         if let Some(worker) = table.workers.get_mut(id) {
@@ -367,8 +380,11 @@ impl HttpWorkerTable {
     fn serves(&self, relayed: &Relayed) -> bool {
         let may_fetch = |worker: &HttpWorkerRecord| worker.intake.takes(relayed.fence()) && relayed.is_free_for(worker);
         match (relayed.owner, &relayed.holder) {
+            // Granted to a worker with a session, which must still be at this node.
             (Some(owner), holder) => self.at(owner).is_some_and(|(_, worker)| holder.is_some() || may_fetch(worker)),
+            // Fetched by a share, which must still be registered.
             (None, Some(holder)) => self.workers.contains_key(holder),
+            // Waiting for any share.
             (None, None) => self.workers.values().any(may_fetch),
         }
     }
@@ -410,9 +426,10 @@ impl RelayedAttempt {
     /// Returns the number of this attempt, not counting earlier attempts that certainly never began or were suspended
     /// at a step.
     fn tries(&self) -> u32 {
-        // Without `previous`, this is normally the first try. But `previous` is not looked up for a brought attempt, so
-        // its number is used instead. In a task with steps, that number could be too high, because each earlier attempt
-        // may have been suspended.
+        // `previous` describes the attempt before this one, so without it this is normally the first try. But it is not
+        // looked up for an attempt that the worker has brought from another node, so the attempt's number is used
+        // instead. In a task with steps, that number could be too high, because earlier attempts may have been
+        // suspended.
         let fallback = if self.is_brought && !self.cx.has_steps() { self.cx.attempt().number } else { 1 };
         self.previous.as_ref().map_or(fallback, |previous| previous.number - previous.skipped + 1)
     }

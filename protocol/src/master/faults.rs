@@ -12,9 +12,12 @@
 //! The master keeps faults in memory only. The next master rebuilds them from the failure histories of unfinished tasks
 //! and from the reports in the workers' offers.
 //!
-//! A **site** is a worker with all the GPUs that one attempt used there, so it covers one or more places. The module
-//! `learning` runs two periodic jobs: the *review* drops old faults and finds the places that are due for a probe, and
-//! the *survey* looks up where the works with faults are running.
+//! `Faults` maps each work (`BlameGroup`) to its `WorkFaults`, which has one `FaultRecord` for each place. Begin with
+//! `on_failed` and `on_done`, which collect the victims and the proof, and `is_failing`, which gives the verdict.
+//!
+//! The methods get the **site** of an attempt: its worker with all the GPUs that it used there, so one or more places.
+//! The module `learning` runs two periodic jobs: the *review* drops old faults and finds the places that are due for a
+//! probe, and the *survey* looks up where the works with faults are running.
 //!
 //! # Invariants
 //!
@@ -157,6 +160,7 @@ impl Faults {
         for place in std::mem::take(&mut faults.unproven) {
             faults.places.entry(place).and_modify(|fault| fault.is_proven = true);
         }
+        // The task itself was not broken, so it is a victim of each place at which it has failed.
         for earlier in failed_places(task) {
             if let Some(fault) = faults.places.get_mut(&earlier) {
                 fault.is_proven = true;
@@ -165,8 +169,10 @@ impl Faults {
         }
     }
 
-    /// Records the grant of a task that has failed at the sites `before`. If the grant is a probe, the delay until the
-    /// next probe doubles.
+    /// Records the grant of a task at `site`. `before` lists the sites at which the task has failed, if any.
+    ///
+    /// The grant counts as a probe if one is due, and either the place is failing or the task returns to a worker at
+    /// which it has failed. The delay until the next probe then doubles.
     pub(super) fn on_placed(
         &mut self,
         requirements: &Requirements,
@@ -244,6 +250,7 @@ impl Faults {
         self.search(key_of(requirements)).ok().map(|index| &self.by_work[index])
     }
 
+    /// Returns the faults of a work. The key is computed only if there are any faults, which is rare.
     fn find_mut<'a>(&mut self, key: impl FnOnce() -> WorkKey<'a>) -> Option<&mut WorkFaults> {
         if self.is_empty() { None } else { self.search(key()).ok().map(|index| &mut self.by_work[index].1) }
     }
@@ -262,6 +269,7 @@ impl Faults {
     /// Returns the faults of a task's work, and adds an empty record if there are none.
     fn entry(&mut self, task: &LiveTask) -> &mut WorkFaults {
         let key @ (_, job, _, tenant) = key_of_task(task);
+        // The work is named after its job if its key contains one, and otherwise after its tenant.
         self.find_or_add(key, job.and(task.options.job()).map_or(tenant, |job| &job.name))
     }
 }
@@ -313,6 +321,7 @@ impl FaultRecord {
         self.newest.filter(|_| self.is_shared).map(|(_, time)| time + FAULT_TIMEOUT)
     }
 
+    /// Notes that a task has failed here. Only its first failure at this place has an effect.
     fn add_retry(&mut self, task: TaskId, now: ClusterTime) {
         if self.retries.insert(task) {
             self.is_shared |= self.newest.replace((task, now)).is_some_and(|(other, _)| other != task);

@@ -59,7 +59,8 @@ pub(crate) struct FailedStart {
 }
 
 impl State {
-    /// Records the trouble of a singleton or of a kind of sharded actor, or its end.
+    /// Records a host's report that a singleton has not started, or that a sharded actor is stuck. `set` is the set of
+    /// shards that stands for the singleton or the kind. If `failure` is `None`, the earlier report is removed.
     pub(super) fn note_start(&mut self, set: &SetId, failure: Option<&str>) -> Result<(), Refused> {
         // Sharded actors run on an ordinary set of shards, whose purpose is `Application`.
         let is_sharded = set.purpose == SetPurpose::Application && self.version >= Version::V11;
@@ -75,6 +76,7 @@ impl State {
     /// waiting messages but no stuck actor yields `None`, so that the caller can limit the number of kinds that it
     /// visits.
     pub(crate) fn stuck_actors(&self, prefix: &str) -> impl Iterator<Item = Option<StuckActor>> {
+        // First come the reports from the hosts of singletons and sharded actors. They name no key.
         let reports = move |purpose, cause: fn(String) -> StuckCause| {
             let later = self.actors.failed_starts.range(SetId::new(purpose, prefix)..);
             later.take_while(move |(set, _)| set.purpose == purpose && set.name.starts_with(prefix)).map(
@@ -88,6 +90,8 @@ impl State {
         };
         let reported = reports(SetPurpose::Singleton, StuckCause::NotStarted)
             .chain(reports(SetPurpose::Application, StuckCause::Reported));
+
+        // Then each kind of durable actor with waiting messages is checked for the three other causes.
         let kinds = self.actors.counts.range(SetId::new(SetPurpose::Actors, prefix)..);
         let busy = kinds.take_while(move |(kind, _)| kind.name.starts_with(prefix)).filter(|(_, it)| it.waiting > 0);
         reported.chain(busy.map(|(kind, _)| {
@@ -104,10 +108,11 @@ impl State {
     }
 
     /// Returns an actor of this kind whose state is too new for all hosts. It checks only the oldest ready mailboxes of
-    /// each shard, because mailboxes that are handled get new stamps.
+    /// each shard. A mailbox that is handled gets a new stamp and moves to the back, so a stuck one stays at the front.
     fn waiting_for_code(&self, kind: &SetId) -> Option<StuckActor> {
         let set = self.rights.shards.sets().get(kind)?;
         let hosted = set.members.iter().map(|member| member.version).max()?;
+        // `ready` has the keys of the actors with messages to handle, sorted by kind, shard and stamp.
         let oldest = |shard| {
             let start = |shard| (kind.clone(), shard, Revision(0));
             self.actors.ready.range(start(shard)..start(shard + 1)).take(OLDEST_VISITED)
@@ -115,7 +120,8 @@ impl State {
         (0..set.count).flat_map(oldest).find_map(|(_, key)| {
             let actor = ActorId { kind: kind.clone(), key: key.clone() };
             let stored = self.actors.states.get(&actor)?.version;
-            // A call does not wait for newer code: it fails, and its caller gets the failure.
+            // The actor is not stuck if its first message (*letter*) is a call. A call does not wait for newer code: it
+            // fails, and its caller gets the failure.
             let needs_newer_host = stored > hosted && !self.actors.letters_of(&actor).next()?.1.message.is_call;
             (needs_newer_host && !self.actors.holdovers.turns.contains_key(&actor))
                 .then_some(StuckActor { actor, cause: StuckCause::NewerState { stored, hosted } })
@@ -137,6 +143,7 @@ impl Actors {
     /// Returns an actor of this kind whose first message keeps failing. `letters_of` lists the messages of a mailbox.
     fn failing_in(&self, kind: &SetId) -> Option<StuckActor> {
         let actor = self.failing.get_next(&ActorId::durable(kind.name.clone(), "")).filter(|it| it.kind == *kind)?;
+        // If the cluster has refused the message's last turn for exceeding a limit, the message's note has the reason.
         let first = self.notes.id_at(self.letters_of(actor).next()?.0);
         let refusal = self.notes.rows.get(&first).and_then(|note| note.refusal.clone());
         Some(StuckActor { actor: actor.clone(), cause: StuckCause::Failing(self.mailboxes[actor].failures, refusal) })

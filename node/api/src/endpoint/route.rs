@@ -1,4 +1,7 @@
 //! The method and the path of an endpoint, and the clients that may use it.
+//!
+//! A node that demands tokens still serves a few paths without one, such as its health checks and the files of the web
+//! UI. Each route names its `Audience`, and `admits` decides whether a request without a token may pass.
 
 use axum::http::Method;
 use protocol::state::RightKind;
@@ -11,8 +14,9 @@ pub struct Route {
     /// The method.
     pub method: &'static Method,
     /// The path, with its parameters in braces. `{*key}` may contain slashes, and `{kinds}` stands for each type of
-    /// primitive.
+    /// coordination primitive, such as `locks`.
     pub path: &'static str,
+    /// True if a client may safely send the request again although it may have been executed.
     pub(super) is_repeatable: bool,
     pub(super) audience: Audience,
     #[cfg(test)]
@@ -23,14 +27,15 @@ pub struct Route {
 /// what it asks of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Audience {
-    /// Clients with a token.
+    /// Only the holders of a token. This is the default.
     Holders,
-    /// All clients, with any method. So a wrong method is reported as such, and not as a missing token.
-    Everyone,
-    /// All clients that only read. Any file name is admitted, so an unknown file is reported as such, and not as a
+    /// All clients, as for health checks. Any method is admitted, so a wrong method is reported as such, and not as a
     /// missing token.
+    Everyone,
+    /// All clients that only read, as for the files of the web UI. Any file name is admitted, so an unknown file is
+    /// reported as such, and not as a missing token.
     Readers,
-    /// Clients with a token, and browsers that only read.
+    /// Clients with a token, and browsers that only read. This is for a path that redirects browsers to the web UI.
     Browsers,
 }
 
@@ -62,8 +67,9 @@ impl Route {
             Audience::Holders => false,
             Audience::Everyone => path == self.path,
             Audience::Readers => {
-                let folder = self.path.split_once('{');
-                method.is_safe() && folder.map_or(path == self.path, |(folder, _)| path.starts_with(folder))
+                // A route such as `/ui/{file}` admits every path that begins with the part before its parameter.
+                let at_parameter = self.path.split_once('{');
+                method.is_safe() && at_parameter.map_or(path == self.path, |(prefix, _)| path.starts_with(prefix))
             }
             Audience::Browsers => method.is_safe() && is_browser && path == self.path,
         }

@@ -1,28 +1,19 @@
-//! The filter rule for blame: a task avoids the places at which it or similar tasks (its *work*) have failed. `faults`
-//! records the failures.
+//! The filter rule for blame: a task avoids the places at which it or similar tasks (its *work*) have failed.
 //!
-//! A place is a single GPU if the grant names GPUs, and otherwise a worker. A **probe** is a single task that is sent
-//! to a place to find out whether it works again. For example, if a task fails on a worker whose disk is full, its
-//! retry goes to another worker, even though the broken one is idle.
+//! Suppose that a task fails on worker A, whose disk is full. A is then idle, so it would get the retry, too. This rule
+//! sends the retry to worker B instead. If several similar tasks fail on A but succeed on B, A counts as *failing*, and
+//! gets only an occasional *probe*: a single task that shows whether A works again.
 //!
-//! A `Site` is a worker with a set of its GPUs, and is also the type of a single place. The task's own failures are in
-//! `class.avoids`, and the failures of its whole work are in `faults`. Together they give each place a `Suspicion`. A
-//! place is *better* than another if its suspicion is less. The rules that keep a task from a place (`Bar`) are:
+//! The scheduler builds a `Blame` for each *class*, a set of waiting tasks that it treats alike. Read in this order:
 //!
-//! * For a limited time after its failure (`must_avoid`), a retry waits for the best place that exists, even if that
-//!   place is busy.
-//! * A failing place gets only probes, as long as another place exists (M11 in `docs/internals/rules.md`).
-//! * While its work is running at a better place, a retry returns to the place of its failure only as a probe. If
-//!   several tasks have failed there, then for a limited time it is enough that a better place exists (M12).
+//! 1. `suspicion` rates one *place*, which is a single GPU if the grant names GPUs, and otherwise a whole worker. It
+//!    combines the task's own failures (`class.avoids`) with the failures of its whole work (`faults`). A place is
+//!    *better* than another if its suspicion is less.
+//! 2. `new` finds the suspicion of the best place that exists, whether that place is free or busy.
+//! 3. `bar` compares a place with the best one, and decides if the task must stay away. `Bar` lists the reasons.
+//! 4. `check` is the filter itself. It asks `bar` about each free place of a worker, and picks the best allowed ones.
 //!
-//! A `Blame` is built for one *class*, a set of waiting tasks that the scheduler treats alike. `check` is the filter
-//! itself: it asks `bar` about each free place of a worker, and lets `choose` pick the best allowed ones. `end` and
-//! `barred_gpus` explain a rejection, and `probes` lists the workers that should get a probe.
-//!
-//! A `FaultRecord` has the failures of the work at one place, and decides if that place counts as *failing*. To
-//! *collect* means to set a worker's resources aside for a waiting task as they become free, which is an earmark. A
-//! parameter `gpus` is `None` if the grant would name no GPUs, and `Some(GpuSet::NONE)` if it would, but none is
-//! available.
+//! `end` and `barred_gpus` explain a rejection to the user. Rule numbers refer to `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 
@@ -39,21 +30,24 @@ use crate::waits::{Blocker, Unfit, WaitEnd};
 pub(in crate::master) struct Blame<'a> {
     class: TaskClassRef<'a>,
     cluster: ClusterView<'a>,
+    /// The failures of the class's work, with one `FaultRecord` for each place. A `Site` is a worker with a set of its
+    /// GPUs, and is also the type of a single place.
     faults: Option<&'a WorkFaults>,
-    /// The least suspicion of any worker.
+    /// The least suspicion of any worker that could run the task, even if that worker is busy.
     pub(in crate::master) best: Suspicion,
     /// The least suspicion of a site at which the work runs, with the task there.
     running: Option<(Suspicion, Option<TaskId>)>,
 }
 
-/// The evidence against a place. A smaller value is better.
+/// The evidence against a place. A smaller value is better: `is_failing` is compared first, and then `tried`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::master) struct Suspicion {
     is_failing: bool,
     tried: Tried,
 }
 
-/// The relation of a place to the task's own failures. A failure on one GPU may be a fault of the whole worker.
+/// The relation of a place to the task's own failures, from the best case to the worst. A failure on another GPU
+/// counts, too, because it may be a fault of the whole worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Tried {
     #[default]
@@ -69,13 +63,15 @@ enum Tried {
 
 /// The rule that keeps a task from a place.
 enum Bar<'a> {
-    /// The task has failed here, and must still wait for a better place.
-    Required,
-    /// The place is failing, and another one is not.
+    /// The task has failed at this worker only recently. For a limited time (`class.must_avoid`), it waits for the best
+    /// place that exists, even if that place is busy.
+    RecentFailure,
+    /// The place is failing, and another one is not. So it gets only probes (M11).
     Failing(&'a FaultRecord),
-    /// The task has failed here, and its work is running at a better place.
+    /// The task has failed at this worker, and its work is running at a better place. It returns only as a probe (M12).
     RunsElsewhere(&'a FaultRecord),
-    /// The task and other tasks have failed here, and a better place exists.
+    /// The task has failed at this worker, several tasks have failed at this place, and a better place exists. For a
+    /// limited time, the task returns only as a probe, even if its work is running nowhere else (M12).
     Shared(&'a FaultRecord),
 }
 
@@ -91,8 +87,8 @@ impl<'a> Blame<'a> {
         }
     }
 
-    /// Returns the records for a task that has an earmark, so that its worker is already chosen. Other workers are
-    /// compared only if there were failures.
+    /// Returns the records for a task that has an earmark: one worker *collects* resources for it, by setting them
+    /// aside as they become free. Its worker is thus already chosen, so others are compared only after failures.
     pub(super) fn collecting(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Self {
         let blame = Self::unserved(class, candidates.cluster_view());
         if blame.has_no_failures() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
@@ -102,6 +98,7 @@ impl<'a> Blame<'a> {
     /// task. `known` is a worker that is known to be suitable.
     pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         let blame = Self::unserved(class, candidates.cluster_view());
+        // The workers are indexed by what they offer. Take the smallest group that contains all suitable ones.
         let group = blame.cluster.workers.offers().narrowest(class.requirements)?;
         let mut suitable =
             known.into_iter().chain(group.workers().filter(|&node| candidates.fits(node, class.requirements)));
@@ -109,14 +106,16 @@ impl<'a> Blame<'a> {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
+
         // Find the best site at which the work is running, among the workers that could take this task. A worker that
-        // has not sent its hello to a new master yet counts, too. A worker with waiting parents does not, because a
-        // parent may be waiting for this very task.
+        // is unreachable, because it has not sent its hello to a new master yet, counts too. A worker at which waiting
+        // parents hold resources does not, because a parent may be waiting for this very task.
         let may_serve = |node| {
             let session = blame.cluster.workers.get(&node).and_then(|worker| worker.session.as_ref());
             session.is_some_and(|it| it.offer.held_by_parents.is_empty())
                 && matches!(candidates.check_offer(class.requirements, node), Ok(()) | Err(Unfit::UNREACHABLE))
         };
+        // These sites matter only for a task that has failed before.
         let running = blame.faults.filter(|_| !class.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
         let running = running.filter(|(site, _)| may_serve(site.worker)).map(|(site, &task)| {
             // A site is as suspect as its worst place, and at least as suspect as its worker would be when idle.
@@ -134,7 +133,7 @@ impl<'a> Blame<'a> {
         self.choose(worker.node, free, |place| self.bar(place, worker).is_none()).ok_or_else(|| {
             match self.first_bar(worker) {
                 Some(Bar::Failing(_)) => Unfit::FAILING,
-                Some(Bar::Required | Bar::RunsElsewhere(_) | Bar::Shared(_)) => Unfit::AVOIDED,
+                Some(Bar::RecentFailure | Bar::RunsElsewhere(_) | Bar::Shared(_)) => Unfit::AVOIDED,
                 None => Unfit::IN_USE,
             }
         })
@@ -148,10 +147,11 @@ impl<'a> Blame<'a> {
             && self.choose(worker.node, self.all_gpus(worker.node), allows).is_some()
     }
 
-    /// Returns the time or event at which this rule stops rejecting the worker.
+    /// Returns the time or event at which this rule stops rejecting the worker: when the reason for the rejection ends,
+    /// or when the task may go there as a probe.
     pub(super) fn end(&self, task: TaskId, worker: &Candidate<'_>) -> WaitEnd {
         match self.first_bar(worker) {
-            Some(Bar::Required) => WaitEnd::at(self.cluster.live_tasks.avoidance_end(task, self.cluster.now)),
+            Some(Bar::RecentFailure) => WaitEnd::at(self.cluster.live_tasks.avoidance_end(task, self.cluster.now)),
             Some(Bar::Failing(fault)) => {
                 WaitEnd::at(self.next_probe(fault).into_iter().chain([fault.lapses_at()]).min())
             }
@@ -174,7 +174,8 @@ impl<'a> Blame<'a> {
         barred.flat_map(|place| place.gpus.positions()).map(|position| offer.name(position)).collect()
     }
 
-    /// Returns the failing workers that are due for a probe. They get it even if others have room.
+    /// Returns the failing workers that are due for a probe. They get it even if others have room. The result is empty
+    /// for a task that has failed before.
     pub(in crate::master) fn probes(&self) -> BTreeSet<NodeId> {
         let Some(faults) = self.faults.filter(|_| self.class.avoids.is_empty()) else { return BTreeSet::new() };
         let is_due = |fault: &FaultRecord| fault.is_failing(self.cluster.now) && self.is_probe_due(fault);
@@ -186,12 +187,17 @@ impl<'a> Blame<'a> {
         let suspicion = self.suspicion(place);
         let has_failed_at_worker = suspicion.tried > Tried::ByOthers;
         if has_failed_at_worker && self.class.must_avoid && suspicion > self.best {
-            return Some(Bar::Required);
+            return Some(Bar::RecentFailure);
         }
-        // The remaining rules apply only to a place with recorded failures, and not if the task may go there as a
-        // probe. The time of the next probe is updated only after the placement, so only the placement's first grant at
-        // a worker may be a probe.
-        let fault = self.fault(place).filter(|fault| worker.has_new_grant || !self.is_probe_due(fault))?;
+
+        // The remaining rules apply only to a place with recorded failures, and let a probe pass. The time of the next
+        // probe is updated only after the current round of grants. So only the first grant of a round at a worker may
+        // be a probe, or else the worker could get many of them.
+        let fault = self.fault(place)?;
+        let may_go_as_probe = !worker.has_new_grant && self.is_probe_due(fault);
+        if may_go_as_probe {
+            return None;
+        }
         if suspicion.is_failing && !self.best.is_failing {
             return Some(Bar::Failing(fault));
         }
@@ -202,14 +208,16 @@ impl<'a> Blame<'a> {
             .then_some(Bar::Shared(fault))
     }
 
+    /// Returns the rule that keeps the task from the first barred one of a worker's free places.
     fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {
         places(worker.node, self.free_gpus(worker)).find_map(|place| self.bar(place, worker))
     }
 
+    /// Rates a place by the failures of the task and of its work.
     fn suspicion(&self, place: Site) -> Suspicion {
         let (fault, avoids) = (self.fault(place), self.class.avoids);
-        // The first case is a worker at which the task has never failed. (`is_on` is false except in mutation tests.)
-        let tried = if avoids.iter().all(|site| site.worker != place.worker) ^ is_on(Bug::RetriesWhereItFailed) {
+        let never_failed_at_worker = avoids.iter().all(|site| site.worker != place.worker);
+        let tried = if never_failed_at_worker ^ is_on(Bug::RetriesWhereItFailed) {
             if fault.is_some() && self.class.requirements.is_last_try { Tried::ByOthers } else { Tried::Never }
         } else if place.gpus.is_empty() || avoids.iter().any(|site| site.overlaps(place)) {
             Tried::Here
@@ -228,7 +236,9 @@ impl<'a> Blame<'a> {
         // Among equally suspect places, one without any recorded failure comes first.
         let mut ranked: Vec<_> = allowed.map(|it| (self.suspicion(it), self.fault(it).is_some(), it.gpus)).collect();
         ranked.sort_unstable();
-        let chosen = ranked.get(..gpus.map_or(1, |_| self.class.requirements.resources.gpus as usize))?;
+        // Without named GPUs, the task needs a single place: the worker.
+        let needed = gpus.map_or(1, |_| self.class.requirements.resources.gpus as usize);
+        let chosen = ranked.get(..needed)?;
         let &(worst, ..) = chosen.last()?;
         Some((worst, chosen.iter().fold(GpuSet::NONE, |all, &(_, _, gpu)| all | gpu)))
     }
@@ -243,8 +253,8 @@ impl<'a> Blame<'a> {
         self.cluster.gpus_for(node, self.class.requirements).map(|offer| offer.all)
     }
 
-    /// Returns the GPUs of a worker that are neither in use nor granted earlier in this placement, if the grant would
-    /// name some.
+    /// Returns the GPUs of a worker that are neither in use nor granted earlier in this round. The result is `None` if
+    /// the grant would name no GPUs, and `Some(GpuSet::NONE)` if it would, but none is free.
     fn free_gpus(&self, worker: &Candidate<'_>) -> Option<GpuSet> {
         let offer = self.cluster.gpus_for(worker.node, self.class.requirements)?;
         Some(offer.all - offer.taken - self.cluster.workers[&worker.node].ledger.gpus() - worker.new_gpus)
@@ -270,7 +280,8 @@ impl<'a> Blame<'a> {
     }
 }
 
-/// Returns each of these GPUs, or the whole worker if the grant names none.
+/// Returns each of these GPUs as a place, so an empty set yields nothing. `None` means that the grant names no GPUs,
+/// and yields the whole worker.
 fn places(worker: NodeId, gpus: Option<GpuSet>) -> impl Iterator<Item = Site> {
     Site { worker, gpus: gpus.unwrap_or_default() }.places().filter(move |_| gpus != Some(GpuSet::NONE))
 }

@@ -1,11 +1,12 @@
 //! The responses that a host owes to its senders, and those that are ready to be sent.
 //!
-//! The host runs sharded actors. Each sender, a process that calls these actors, sends it *batches* of messages for one
-//! key. A sender that waits for a response also sends *status requests*, which ask whether the host still knows its
-//! batches and calls. A sender numbers its requests and messages from one counter.
+//! Suppose that a process, the *sender*, calls a sharded actor. It sends the actor's host a *batch* of messages for the
+//! actor's key. The host now owes two responses: a report of what became of the batch's messages, and the reply to the
+//! call. Until then, the batch and the call are *open* (`open`, `close`). A sender takes the ids of its batches, calls
+//! and status requests from one counter.
 //!
-//! A batch is *open*, or unsettled, until the host has reported what became of its messages, and a call is open until
-//! it has its reply. Responses are collected here, and `flush` gives them to the host's driver as *orders* to send.
+//! If a response takes long, the sender asks in a *status request* whether the host still knows these ids, which the
+//! host looks up with `key_of`. `send` only collects a response, and `flush` passes them all to the host's driver.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -28,7 +29,7 @@ pub(super) struct Responses {
 struct SenderExchange {
     /// The highest id of the sender's batches and status requests.
     highest: u64,
-    /// Its unsettled batches and unanswered calls, each with the key of its actor.
+    /// Its open batches and calls by their ids, each with the key of its actor.
     open: BTreeMap<u64, Arc<str>>,
     last_heard: Nanos,
 }

@@ -47,8 +47,9 @@ pub struct WaitingTasks {
     queues: OrdMap<Arc<Requirements>, TaskQueue>,
     /// The numbers of tasks that are held back, by requirements. No number is zero.
     held_back: OrdMap<Arc<Requirements>, u64>,
-    /// The requirements of the queues of hooks.
+    /// The requirements of the queues of failure hooks, which are marked by the special depth `Depth::HOOK`.
     hooks: OrdSet<Arc<Requirements>>,
+    /// The number of tasks in all queues.
     len: usize,
     /// The number of queues whose tasks ask for resources.
     with_resources: usize,
@@ -78,7 +79,7 @@ impl WaitingTasks {
     pub(super) fn insert(&mut self, task: &Record) {
         let (requirements, position) = (task.requirements(), task.queue_position());
         // The memory of a queue counts once, whether its tasks are queued, held back, or both.
-        let bytes = if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
+        let uncounted_bytes = if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
         if requirements.depth == Depth::HOOK {
             self.hooks.insert(Arc::new(requirements.clone()));
         }
@@ -89,13 +90,20 @@ impl WaitingTasks {
             Some(queue) => queue,
             None => self.queues.entry(Arc::new(requirements)).or_default(),
         };
-        self.with_resources += usize::from(has_resources && queue.is_empty());
-        self.bytes += if queue.is_empty() { bytes } else { 0 };
-        self.with_tenant += usize::from(has_tenant && queue.is_empty());
+
+        // No stored queue is empty, so an empty one was just created and must be counted.
+        if queue.is_empty() {
+            self.with_resources += usize::from(has_resources);
+            self.bytes += uncounted_bytes;
+            self.with_tenant += usize::from(has_tenant);
+        }
+
+        // Add the task, and count it unless it was in the queue already.
         let is_new = queue.insert(position, limit);
         self.len += usize::from(is_new);
         self.with_time_limit += usize::from(is_new && limit.is_some());
         if task.spec().delivery == Delivery::AtMostOnce {
+            // Such a task is never prefetched. The second part of a position is the task's id.
             self.slot_bound.at_most_once.insert(position.1);
         }
     }
@@ -124,6 +132,7 @@ impl WaitingTasks {
 
     /// Takes a task out of its queue until it is released.
     pub(super) fn hold_back(&mut self, task: &Record) {
+        // The task is counted as held back first, so that `remove` does not subtract the memory of its queue.
         *self.held_back.entry(Arc::new(task.requirements())).or_default() += 1;
         self.remove(task);
     }
@@ -312,8 +321,9 @@ impl WaitingTasks {
         &self.pauses
     }
 
-    /// Returns one set of requirements for each combination of kind and first label among the queues. Returns nothing
-    /// if there are so few queues that [`Self::for_workers`] visits them all, whatever the workers offer.
+    /// Returns one set of requirements for each combination of kind and first label among the queues. The master uses
+    /// them to choose the workers whose offers it passes to [`Self::for_workers`]. Returns nothing if there are so few
+    /// queues that all are visited, whatever the workers offer.
     pub fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
         let seek = move |from: Requirements| {
             self.queues.range::<_, Requirements>(from..).next().map(|(requirements, _)| &**requirements)
@@ -324,9 +334,10 @@ impl WaitingTasks {
     /// Returns all queues whose tasks workers with these offers can run, and perhaps others. The queues of paused kinds
     /// are left out.
     ///
-    /// If there are many queues, a queue is visited only if one of the workers has its first label. So queues that no
-    /// worker can serve cost nothing. If very many tenants have such queues, only a limited number of tenants is
-    /// visited, starting at `tenant` (see [`Requirements::visit`]).
+    /// If there are many queues, a queue is visited only if one of the workers runs its kind and has its *first label*,
+    /// the required label whose name sorts first. So queues that no worker can serve cost nothing. If very many tenants
+    /// have such queues, only a limited number of tenants is visited, starting at `tenant` (see
+    /// [`Requirements::visit`]).
     #[must_use]
     pub fn for_workers<'a>(
         &'a self,
@@ -342,16 +353,17 @@ impl WaitingTasks {
         // A beginning is a task type with a first label that a worker offers. The map is sorted by these two, so the
         // queues with one beginning are adjacent.
         let beginnings = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
-        let queues = move |requirements: Requirements| {
+        // `visit` takes a function that lists the queues from a given key on, as pairs of a key and an item to return.
+        let queues_from = move |requirements: Requirements| {
             self.queues
                 .range::<_, Requirements>(requirements..)
                 .map(|(requirements, queue)| (&**requirements, (&**requirements, queue)))
         };
         // Only a limited number of queues is visited, so the queues of jobs that are at their limits are skipped first.
-        let queues = move |requirements: Requirements| {
-            queues(requirements).filter(move |(requirements, _)| self.may_start(requirements))
+        let startable_from = move |requirements: Requirements| {
+            queues_from(requirements).filter(move |(requirements, _)| self.may_start(requirements))
         };
-        beginnings.flat_map(|beginning| Requirements::visit(beginning, tenant, queues)).collect()
+        beginnings.flat_map(|beginning| Requirements::visit(beginning, tenant, startable_from)).collect()
     }
 }
 

@@ -56,8 +56,15 @@ class Failure(_FailedTask):
 
 
 def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
-    """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the function."""
-    value, function = kwargs.get("on_failure"), task_of(flattened(kind, (), {})[0])
+    """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the function.
+
+    ``kind`` is what the user submits, such as a task function. If that function has a parameter called ``on_failure``,
+    a value that is not a hook is meant for the parameter, and stays in ``kwargs``.
+    """
+    value = kwargs.get("on_failure")
+    # `flattened` unwraps a `functools.partial`. `task_of` returns `None` for anything but a task function.
+    function = task_of(flattened(kind, (), {})[0])
+    # `adapt` recognises the tasks of other frameworks.
     is_hook = isinstance(value, Hook) or task_of(value) or adapt(value)
     if not is_hook and function and function._parameters.takes_name("on_failure"):
         return None

@@ -20,9 +20,9 @@ use crate::coordination::held_session::{HeldSession, TRY_AGAIN_HINT, not_started
 use crate::shell::output::Output;
 use crate::shell::retry::reconnecting;
 
-/// Claims a primitive, and waits in line until `wait_until`. The user's program has not started yet, so the session can
-/// still be replaced. That happens if the session is lost, or if it would end within `grace` after the grant. The
-/// primitive is then claimed again.
+/// Claims a primitive, and waits in line until `wait_until`. The user's program has not started yet, so after a failure
+/// the session can still be replaced, and the primitive claimed again. `grace` is the time that the program gets to
+/// stop before its session expires.
 pub(super) async fn claim_with_retries(
     session: &mut HeldSession,
     (right, claim): (&RightId, NewClaim),
@@ -30,16 +30,21 @@ pub(super) async fn claim_with_retries(
     output: &Output,
 ) -> Result<Document<Claim>, Diagnostic> {
     loop {
+        // The first three cases lead to a retry with a new session.
         let error = match claim_once(session, right, claim.clone(), wait_until).await {
+            // The claim was granted, but the session is so close to its expiry that the program would have to stop.
             Ok(grant) if grant.state == ClaimState::Held && session.ends_within(grace) => {
                 not_started(&named(right), session.end_reason())
             }
+            // The session or the claim has ended.
             Err(error) if matches!(error.code, Code::Lost | Code::NoSession) => error,
+            // The outcome of the request is unknown, or its failure is temporary.
             Err(error) if error.maybe_applied || (error.code.is_retryable() && error.code != Code::Busy) => error,
             result => return result,
         };
-        // The old claim may still be in the line. It ends when its session is closed below, and that session holds
-        // nothing else. If the outcome is unknown, retries continue for one request timeout beyond `wait_until`.
+
+        // If the outcome is unknown, retries continue for one request timeout beyond `wait_until`. The final error has
+        // `maybe_applied` cleared, because the program has certainly not run, and a claim ends with its session.
         let last_try_at = if error.maybe_applied { wait_until + session.cluster().call_timeout() } else { wait_until };
         if Instant::now() >= last_try_at {
             return Err(error.maybe_applied(false));
@@ -52,6 +57,7 @@ pub(super) async fn claim_with_retries(
             return Err(error.maybe_applied(false));
         };
         let next = next?;
+        // The old claim may still be in the line. Closing its session, which holds nothing else, removes it.
         std::mem::replace(session, next).close().await;
     }
 }

@@ -34,7 +34,8 @@ impl RuleFiles {
         }
         // The files are in the working directory, so the command must run there, and not merely prefer it.
         payload.folder = payload.folder.take().or(payload.preferred_folder.take());
-        // `known.paths` is true if the cluster's version supports these fields.
+        // `known.paths` is true if the cluster's version supports these fields. An older cluster gets no targets, so
+        // only this process can remove them (see `watch`). It cannot choose a node by a path, so that is an error.
         if known.paths {
             payload.targets = self.targets().cloned().map(Word).collect();
             payload.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
@@ -46,7 +47,8 @@ impl RuleFiles {
         Ok(())
     }
 
-    /// Records the states of the targets on this machine.
+    /// Records the states of the targets on this machine before the command starts. If the command is interrupted, the
+    /// caller uses the result to remove the targets that have changed since.
     pub(super) fn watch(&self, options: &CommandOptions) -> Result<TargetFiles, Diagnostic> {
         let folder = options.named_directory()?.map(|Word(folder)| PathBuf::from(folder)).unwrap_or_default();
         Ok(TargetFiles::watch(self.targets().map(|target| folder.join(target))))

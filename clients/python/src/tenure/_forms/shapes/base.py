@@ -26,13 +26,15 @@ class Notes:
     #: A description of the first part that does not match the annotation, and that part itself.
     misfit: str | None = None
     mismatched_part: Any = None
-    #: True if a part that does not fit may have fitted before it became JSON, even with the same code at the sender.
+    #: True if the conversion to JSON may have caused the misfit. A value that fitted at the sender but not here
+    #: normally proves that the annotation has changed, and the receiver refuses it. A doubtful misfit proves nothing.
     is_doubtful = False
     #: A description of the first part whose type the receiver cannot restore. Only a sender looks for it.
     loss: str | None = None
-    #: True if the receiver would take the plain JSON for another member of a union. Only a sender looks for that.
+    #: True if the receiver would take the plain JSON for another member of a union, such as a date for a string in
+    #: ``str | date``. The value must then be encoded together with its types. Only a sender looks for that.
     needs_type_tags = False
-    #: True if a member of a set does not have exactly the annotated type. Only a sender looks for that.
+    #: True if an item of a set does not have exactly the annotated type. Only a sender looks for that.
     has_mistyped_set_items = False
     #: The number of parts that do not have exactly the annotated type. A union chooses the member with the lowest
     #: distance.
@@ -48,11 +50,12 @@ class Notes:
     ) -> None:
         #: True if the value has yet to become JSON.
         self.is_sending = is_sending
-        #: False if plain JSON must not become a dataclass, a model, a set or a date, because a decorator may want it.
+        #: False if plain JSON must not become a dataclass, a model, a set or a date. A decorator around the user's
+        #: function may expect the plain JSON, and convert it itself.
         self.converts = converts
         #: True if the values of enums stand for their members, as in a model with ``use_enum_values``.
         self.has_enum_values = has_enum_values
-        #: True if the members of a set get their annotated type, although they have travelled with their own.
+        #: True if the items of a set get their annotated type, although they have travelled with their own.
         self.converts_set_items = converts_set_items
 
     def fresh(self, *, is_sending: bool | None = None) -> Notes:
@@ -170,7 +173,8 @@ class OneOf(Shape):
         self.is_scalar = all(member.is_scalar for member in members)
         self._members = [member for member in members if member is not NONE]
         classes = {cls for member in members for cls in member.unchanged}
-        # The plain value of an enum may fit another member.
+        # An enum may skip `restore` only if the union has no other member. Otherwise the sender must check whether the
+        # enum's plain value would be taken for that member.
         self.unchanged = frozenset(cls for cls in classes if len(self._members) == 1 or not issubclass(cls, Enum))
 
     @property
@@ -206,11 +210,16 @@ class OneOf(Shape):
                 return tried[-1]
         if errors and all(found.misfit for _, _, found in tried):
             raise errors[0]
-        # Prefers a member that fits, then one that only a part of the value does not fit, then the lowest distance.
-        # Each element of `tried` is (member, restored value, findings), so index 2 is the findings.
-        closest = min(tried, key=lambda it: (bool(it[2].misfit), it[2].mismatched_part is value, it[2].distance))
-        closest[2].is_doubtful = bool(closest[2].misfit) and any(found.is_doubtful for _, _, found in tried)
-        return closest
+
+        def rank(candidate: tuple[Shape, Any, Notes]) -> tuple[bool, bool, int]:
+            """Prefer a member that fits, then one with only a nested misfit, then the lowest distance."""
+            _, _, findings = candidate
+            return bool(findings.misfit), findings.mismatched_part is value, findings.distance
+
+        closest, restored, best = min(tried, key=rank)
+        # If no member fits, a doubt about any of them makes the union's misfit doubtful.
+        best.is_doubtful = bool(best.misfit) and any(found.is_doubtful for _, _, found in tried)
+        return closest, restored, best
 
     def _received_as(self, value: Any, notes: Notes) -> Shape | None:
         """Return the member that the receiver will choose once the value has become JSON."""
