@@ -4,6 +4,11 @@
 //! node that the others have declared down *renews* its identity and joins again. The *relays* are the voters (see
 //! `relay`), and the *neighbours* are the sample of members that this node probes (see `neighbours`).
 //!
+//! Two flags describe the status. `is_joined` is true if an active member knows this node under its present identity,
+//! and `is_connected` is what the application was told last. They differ after a renewal, which clears only the first.
+//!
+//! foca, the SWIM library, does no I/O. A call of it puts packets into `outbox`, and `flush` then sends them.
+//!
 //! # Invariants
 //!
 //! * A node contacts others until one of them knows it under its present identity.
@@ -55,12 +60,14 @@ impl Engine {
     pub(super) fn on_renewed(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.stats.renewals += 1;
         self.is_joined = false;
+        // This is foca's count of the suspicions that this node has refuted. It starts again with the new identity.
         self.generation = 0;
         self.rejoin_at = now;
         self.emit(ViewEvent::SelfDeclaredDown, effects);
         // This node may have missed that members have left. A relay should correct its table before new nodes copy it,
         // because new nodes have no tombstones, the records by which a node recognises members that it has forgotten.
         if let Some(relay) = self.choose_relay(self.me().node) {
+            // Sending a hash of the member table begins a comparison of the two tables.
             self.send_digest(relay.addr, effects);
         }
     }
@@ -69,6 +76,7 @@ impl Engine {
     pub(super) fn on_leave(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let me = *self.me();
         self.timers.clear();
+        // Queue the leave message for gossip, and tell foca. `count` only adds an error of foca to the statistics.
         self.add_item(&Item::Leave { node: me.node, incarnation: me.incarnation });
         let outcome = self.foca.leave_cluster(&mut self.outbox);
         self.count(outcome);
@@ -113,8 +121,9 @@ impl Engine {
         self.emit(ViewEvent::DuplicateNode(node), effects);
     }
 
-    /// Returns true for an identity of this node that is greater than the present one. It belongs to a later process of
-    /// the node, or to a process on a copy of its data directory.
+    /// Returns true for an identity of this node that is greater than the present one. Identities are ordered by their
+    /// incarnation and then by their number of renewals. So a greater one belongs to a later process of the node, or to
+    /// a process on a copy of its data directory.
     pub(super) fn is_duplicate_identity(&self, name: &Identity) -> bool {
         name.node == self.me().node && name > self.me()
     }

@@ -38,16 +38,19 @@ use crate::tasks::http_workers::HttpWorkers;
 pub(super) struct NodeInternals {
     pub(super) identity: NodeIdentity,
     pub(super) client: Client,
+    /// The handle through which the node's actors are asked for their status.
     pub(super) probe: StatusReader,
     /// The node's open links and failed connection attempts. It is unrelated to tracing.
     pub(super) traces: Traces,
     /// The linked nodes that gossip does not reach.
     pub(super) without_gossip: watch::Receiver<WithoutGossip>,
     pub(super) membership: Membership,
+    /// The master and the id of the cluster, as far as this node knows them.
     pub(super) mastership: watch::Receiver<KnownMaster>,
     /// Distributes the events of gossip to the streams of `Node::members`.
     pub(super) sightings: Arc<Sightings>,
     pub(super) is_leaving: AtomicBool,
+    /// The addresses of the join list.
     pub(super) join: Vec<String>,
     pub(super) readiness: Readiness,
     pub(super) keyring: Option<Arc<Keyring>>,
@@ -64,13 +67,15 @@ impl NodeInternals {
     /// Waits until so many voters have left that a quorum is no longer possible, which means that the whole cluster is
     /// stopping. The shutdown of this node `began` at this time of the membership's clock.
     pub(super) async fn is_cluster_stopping(&self, began: Nanos) {
-        let session = self.client.profile().application_session();
+        let session_ttl = self.client.profile().application_session();
         loop {
             tokio::time::sleep(DEPARTURE_POLL).await;
             let Some(status) = self.status().await else { continue };
             let view = self.membership.members();
+            // A node that stores no log (`Outside`) takes the voters from gossip. A voter that left more than
+            // `session_ttl` before this shutdown does not count, because another node may have replaced it.
             let voters = if status.part == Part::Outside {
-                cluster_stop::voters_in_gossip(&view, self.mastership.borrow().cluster, began, session)
+                cluster_stop::voters_in_gossip(&view, self.mastership.borrow().cluster, began, session_ttl)
             } else {
                 status.voters
             };
@@ -111,6 +116,7 @@ impl NodeAccess for NodeInternals {
         member_tags::name_in(&self.membership.members(), node)
     }
 
+    /// Returns the members that belong to another cluster with the same name.
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         gossip::foreigners(&self.membership.members(), self.mastership.borrow().cluster)
     }
@@ -186,6 +192,7 @@ impl NodeAccess for NodeInternals {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
+    /// Lets this node bootstrap the cluster without waiting for these addresses of the join list.
     fn found_without(&self, addresses: &[String]) -> Result<(), Diagnostic> {
         let index_of = |address: &String| {
             self.join.iter().position(|listed| listed == address).ok_or_else(|| {

@@ -6,8 +6,7 @@
 //! writes of both kinds call the methods in this file.
 //!
 //! The root is stored under the empty key, which plain reads and writes never see. A path that has keys below it, but
-//! is not a key itself, is a *directory*, which the code calls a `folder`. For example, if only the key `a/b` exists,
-//! `a` is a directory.
+//! is not a key itself, is a *directory*. For example, if only the key `a/b` exists, `a` is a directory.
 //!
 //! `Keys` calls `before_store` and `after_removal` around each write. They report the changed paths, and update the
 //! parent through `count_in_parent`. `is_name` and `is_path` check ZooKeeper's rules for names, because a plain key
@@ -71,15 +70,16 @@ pub(super) struct PathWrite<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct PathChild<'a> {
     pub(crate) name: &'a str,
-    is_folder: bool,
+    is_directory: bool,
     /// The revision that created the key, or the first key in the directory.
     created: Revision,
 }
 
 impl Keys {
-    /// Creates the root unless it exists, and records the date. Plain writes get their dates from it.
+    /// Creates the root unless it exists, and records how far the wall clock (`date`) is ahead of cluster time. A plain
+    /// write carries no date, so it computes one from this offset.
     pub(crate) fn ensure_root(&mut self, date: UnixTime, time: ClusterTime) {
-        // `date_ahead_ms` is the offset from cluster time to the wall clock. It is `None` until the root exists.
+        // The offset is `None` until the root exists.
         if self.date_ahead_ms.replace(date.0.wrapping_sub(time.0)).is_none() {
             let attributes = self.attributes_of("");
             self.set("".into(), Value::empty(Revision(0)), Some(attributes));
@@ -100,7 +100,8 @@ impl Keys {
         }
     }
 
-    /// Returns the value of a path, or `None` if it was set to none.
+    /// Returns the value of a path, or `None` if it was set to null, which ZooKeeper allows. A directory's value is
+    /// empty.
     pub(crate) fn nullable_value(&self, key: &str) -> Option<Bytes> {
         let Some(stored) = self.values.get(key) else { return Some(Bytes::new()) };
         stored.attributes.as_ref().is_none_or(|attributes| !attributes.is_null).then(|| stored.value.value.clone())
@@ -120,21 +121,23 @@ impl Keys {
     /// skipped with one search.
     pub(crate) fn children<'a>(&'a self, key: &str, after: &str) -> impl Iterator<Item = PathChild<'a>> + use<'a> {
         let prefix = if key.is_empty() { String::new() } else { format!("{key}/") };
+        // The keys are sorted. For the path `a` with the keys `a/b`, `a/c/1`, `a/c/2` and `a/d`, the scan returns `b`,
+        // finds the directory `c` at `a/c/1`, and jumps to `a/d`. A position such as `c/` continues with the same jump.
         let mut rest = match after.strip_suffix('/') {
-            Some(folder) => self.keys_from(Bound::Included(&after_folder(&prefix, folder))),
+            Some(directory) => self.keys_from(Bound::Included(&after_directory(&prefix, directory))),
             None => self.keys_from(Bound::Excluded(&format!("{prefix}{after}"))),
         };
         std::iter::from_fn(move || {
             loop {
                 let (key, stored) = rest.next()?;
                 let below = key.strip_prefix(&prefix)?;
-                let (name, is_folder) = below.split_once('/').map_or((below, false), |(name, _)| (name, true));
-                if is_folder {
-                    rest = self.keys_from(Bound::Included(&after_folder(&prefix, name)));
+                let (name, is_directory) = below.split_once('/').map_or((below, false), |(name, _)| (name, true));
+                if is_directory {
+                    rest = self.keys_from(Bound::Included(&after_directory(&prefix, name)));
                 }
                 // A child that is a key itself was already returned for that key, which sorts before the keys below it.
-                if is_name(name) && !(is_folder && self.values.contains_key(&key[..prefix.len() + name.len()])) {
-                    return Some(PathChild { name, is_folder, created: stored.value.created });
+                if is_name(name) && !(is_directory && self.values.contains_key(&key[..prefix.len() + name.len()])) {
+                    return Some(PathChild { name, is_directory, created: stored.value.created });
                 }
             }
         })
@@ -217,6 +220,7 @@ impl Keys {
             return writing.report(key.clone(), PathEvent::Changed, access);
         }
         let top = self.topmost_missing(key);
+        // For the new key `a/b/c` below an existing `a`, `top` is `a/b`. It is reported first, and then the key.
         for (end, _) in key.match_indices('/').filter(|(end, _)| *end >= top.len()) {
             writing.report(key[..end].into(), PathEvent::Created, &OPEN);
         }
@@ -226,6 +230,7 @@ impl Keys {
 
     /// Reports a key that was removed, with the directories that disappear with it, and counts it in its parent.
     pub(super) fn after_removal(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
+        // With keys below it, the path remains as a directory, and has only lost its value.
         if self.has_keys_below(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
         }
@@ -279,7 +284,8 @@ impl Keys {
 }
 
 impl Attributes {
-    /// Returns the expiry of a key with these attributes. A lasting key keeps `present`, which a plain write has set.
+    /// Returns the expiry of a key with these attributes. `present` is its current expiry, which an ordinary key
+    /// keeps, because it comes from the TTL of a plain write.
     pub(super) fn expiry(&self, present: Option<ClusterTime>, now: ClusterTime) -> Option<ClusterTime> {
         match self.life {
             Life::Lasting | Life::Session(_) => present,
@@ -340,6 +346,8 @@ impl StoredValue {
 }
 
 impl PathWrite<'_> {
+    /// Announces the change of a path, from which the watches of ZooKeeper clients fire. A key that is not a valid path
+    /// is ignored.
     fn report(&mut self, key: Arc<str>, event: PathEvent, access: &AccessList) {
         if is_path(&key) {
             self.changes.push(ClusterChange::Tree(TreeChange::Path { key, event, access: access.clone() }));
@@ -351,7 +359,7 @@ impl PathChild<'_> {
     /// Returns the cursor after which a listing continues. For a directory it ends with a slash, because a directory is
     /// listed at the position of the keys below it.
     pub(crate) fn position(self) -> String {
-        format!("{}{}", self.name, if self.is_folder { "/" } else { "" })
+        format!("{}{}", self.name, if self.is_directory { "/" } else { "" })
     }
 }
 
@@ -362,7 +370,7 @@ fn number_of(name: &str) -> Option<u64> {
 }
 
 /// Returns the first string that sorts after all keys in a directory. `0` is the character after the slash.
-fn after_folder(prefix: &str, name: &str) -> String {
+fn after_directory(prefix: &str, name: &str) -> String {
     format!("{prefix}{name}0")
 }
 

@@ -18,7 +18,8 @@ use crate::wire::MAX_VALUE;
 use crate::{ClusterChange, Condition, KeyOperation, KeyResult, Refused, Step, Transacted, Transaction};
 
 impl Keys {
-    /// Executes one of the two branches completely, or changes nothing.
+    /// Executes one of the two branches completely, or changes nothing. `step` is the context of the command that is
+    /// being applied: it has the cluster's revision, and collects the changes.
     pub(crate) fn transact(
         &mut self,
         transaction: &Transaction,
@@ -28,17 +29,20 @@ impl Keys {
         transaction.check()?;
         let held = transaction.when.iter().all(|condition| self.holds(condition, context));
         let branch = if held { &transaction.then } else { &transaction.or_else };
+
+        // The writes use the next revision (`upcoming`), without taking it yet.
         let (changes_before, mut savepoint) = (step.changes.len(), Savepoint::default());
         let results =
             self.perform(branch, step.upcoming(), context, &mut savepoint, step.changes).inspect_err(|_| {
                 self.roll_back(savepoint);
                 step.changes.truncate(changes_before);
             })?;
-        // Only a transaction that has changed something takes a new revision.
+        // Only a transaction that has changed something takes that revision (`grant`).
         let revision = if step.changes.len() == changes_before { *step.revision } else { step.grant() };
         Ok(Transacted { held, results, revision })
     }
 
+    /// Executes the operations of a branch in order. After an error, the caller must roll back to `savepoint`.
     fn perform(
         &mut self,
         branch: &[KeyOperation],
@@ -47,6 +51,7 @@ impl Keys {
         savepoint: &mut Savepoint,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Vec<KeyResult>, Refused> {
+        // This is `None` in the product, so a read sees the earlier writes of its branch.
         let stale = is_on(Bug::TransactionReadsOld).then(|| self.clone());
         let mut written = BTreeSet::new();
         let mut bytes_read = 0;
@@ -97,6 +102,7 @@ impl Keys {
 impl Transaction {
     /// Refuses a transaction if one of its branches is invalid, even if the other one would be executed.
     fn check(&self) -> Result<(), Refused> {
+        // `MAX_STEPS` limits the conditions, and the operations of each branch. It is unrelated to the steps of tasks.
         check_size(self.when.len(), MAX_STEPS)?;
         for condition in &self.when {
             match condition {

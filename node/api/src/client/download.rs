@@ -35,10 +35,12 @@ impl Cluster {
         // For a stale read, any node that responds will do. Otherwise the node must reach the master.
         let probe = if self.is_stale { status::STATUS.path(()) } else { status::MASTER.path(()) };
         let node = self.send(Request::get(probe)).await?.node;
+
         let timeout = self.timeout;
         // The node gets a shorter time limit than the client, so that the client receives the node's error, which says
         // more than a timeout would.
         let node_timeout = timeout - MARGIN_MAX.min(timeout / 4);
+        // A node on this machine that requires HTTPS or a token may have another address for its local clients.
         let local_address = self.local_way(&node).await;
         let request = Request::get(path);
         let message = self.message(&request, local_address.as_deref().unwrap_or(&node), node_timeout)?;
@@ -48,10 +50,14 @@ impl Cluster {
             Err(_) => return Err(timeout_error(&node, timeout)),
         };
         let (head, body) = response.into_parts();
-        // A proxy may have answered in place of the node. If the headers do not rule that out, the body decides.
+
+        // A proxy may have answered in place of the node. First check the headers alone, with an empty body. If they
+        // show a successful response of a node, the body is streamed.
         if head.status.is_success() && proxies::is_from_node(&request, &head, &[]) {
             return Ok(Download { node, body: Body::new(body), timeout });
         }
+
+        // Otherwise read the whole body, which shows whether a proxy has sent it, and holds the node's error if any.
         let whole = tokio::time::timeout(timeout, Limited::new(body, BODY_MAX).collect()).await;
         let whole = whole.ok().and_then(Result::ok).map(|whole| whole.to_bytes()).unwrap_or_default();
         if !proxies::is_from_node(&request, &head, &whole) {

@@ -63,9 +63,9 @@ pub(in crate::master) enum Avoidance {
     Preferred,
 }
 
-/// The order of the ready tasks with one task class: highest priority first, then oldest first. Isolated tasks are
-/// ordered by the time in milliseconds that they ran before their worker died. A task that kills its worker mostly does
-/// so soon.
+/// The order of the ready tasks with one task class: highest priority first, then oldest first. The middle field is
+/// zero except for isolated tasks, where it is the time in milliseconds that they ran before their worker died. A task
+/// that kills its worker mostly does so soon, so the most likely cause is tried first.
 pub(in crate::master) type TaskRank = (Reverse<i32>, u64, TaskId);
 
 impl TaskClass {
@@ -80,6 +80,7 @@ impl TaskClass {
         let (failure_history, spec) = (task.failure_history.as_deref(), &task.spec);
         let heeded_history = failure_history.filter(|_| avoidance != Avoidance::Off);
         let avoids = heeded_history.map_or_else(Vec::new, avoided_sites);
+        // A task whose next failure would be final does not go to a worker that may be faulty.
         let is_last_try = failure_history.map_or(0, |failure_history| failure_history.failures) >= spec.retries;
         // There are two kinds of decline. A worker that could run the task is only avoided (above). A worker that
         // cannot run it is excluded by the requirements, whatever the avoidance.
@@ -155,6 +156,8 @@ impl Avoidance {
 /// matching code may be one at which the task has failed, and that worker must rank above the workers that pause the
 /// task.
 fn avoided_sites(failure_history: &FailureHistory) -> Vec<Site> {
+    // A pause is recorded as a decline with `could_run`, so this finds the whole first group. `was_suspended` is true
+    // if the task's last attempt was suspended, as by a pause.
     let passed_on = failure_history.declines.iter().filter(|decline| decline.could_run);
     let mut sites: Vec<Site> = passed_on.map(|decline| Site::from(decline.worker)).collect();
     if sites.is_empty() || !failure_history.was_suspended {
@@ -173,7 +176,8 @@ pub(in crate::master) fn is_suspect(failure_history: &FailureHistory) -> bool {
 }
 
 /// Returns the length of a trial. An attempt that has run for this long is unlikely to be the cause if its worker dies,
-/// because it has outlasted the task's earlier attempts.
+/// because it has outlasted the task's earlier attempts. `longest` is the longest time that one of them ran before it
+/// was lost with its worker.
 pub(in crate::master) fn trial(failure_history: Option<&FailureHistory>) -> Duration {
     SETTLED + failure_history.map_or(Duration::ZERO, |failure_history| 2 * failure_history.longest)
 }

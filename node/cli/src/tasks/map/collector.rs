@@ -1,9 +1,9 @@
 //! The part of `tenure map` that collects the results, prints them in order, and saves them if the run stops early.
 //!
 //! A *run* is one invocation of `tenure map`, which submits one task for each *line* of its input. The tasks finish in
-//! any order, so a result waits in the *backlog* until the results of all earlier lines are printed. The *first* line
-//! is the earliest one that is not printed yet. To *acknowledge* a task tells the cluster that the run has its result,
-//! so that the record may be evicted.
+//! any order, so a result waits in a buffer of this process, the *backlog*, until the results of all earlier lines are
+//! printed. The *first* line is the earliest one that is not printed yet. To *acknowledge* a task tells the cluster
+//! that the run has its result, so that the record may be evicted.
 //!
 //! The output of a command can be *missing*, for example if the node that stored it is lost. The line may then be
 //! *remade*: it is submitted again to recreate the output.
@@ -85,12 +85,16 @@ impl Collector<'_> {
     /// can be cancelled, too. `is_stdout_open` is false if the reader of stdout has closed it.
     pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_stdout_open: bool) {
         let prints_json = is_stdout_open && self.output.is_json();
+        // Stop submitting new lines.
         self.waiter.submitter.stopping.cancel();
         self.copied = CopiedPrefix::default();
         if prints_json {
             // These come first, because the cluster may not respond, and a second signal may follow.
             self.print_arrived().await;
         }
+
+        // Let the last submission finish, and cancel all tasks. `cancellation.ended` has the tasks that turn out to
+        // have finished already, and `cancellation.left` counts the cancellations that were not confirmed.
         let has_submitted = submit.is_terminated() || tokio::time::timeout(RESPONSE_TIMEOUT, submit).await.is_ok();
         let cancellation = self.waiter.cancel_all().await;
         let unprinted = if prints_json || (is_stdout_open && self.failures_left == Some(0)) {
@@ -98,6 +102,8 @@ impl Collector<'_> {
         } else {
             self.waiter.submitter.backlog.results() + cancellation.ended.len()
         };
+
+        // Tell the user what has become of the remaining lines.
         let note = |condition: bool, text: &str| {
             if condition && is_stdout_open {
                 self.output.note(text);
@@ -161,8 +167,10 @@ impl Collector<'_> {
     /// earlier line may need the quota that its record takes.
     fn receive(&mut self, mut ended: EndedLine) {
         self.failures_left = self.failures_left.map(|left| left.saturating_sub(u64::from(ended.failure.is_some())));
-        // With `-o name`, only the id is printed, and its reader will need the record.
+        // The printer needs the record if it still has to read the output from a node, because the output is removed
+        // with the record. With `-o name`, only the id is printed, and its reader will need the record.
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
+            // The acknowledgement is sent once the line's files in the results directory, if any, are durable.
             self.waiter.acknowledgements.add_saved(&ended.task.id, self.waiter.printer.files_of(&ended));
             ended.task.line.payload = Vec::new();
         }
@@ -180,9 +188,11 @@ impl Collector<'_> {
                 self.waits.push(waiter.remake(ended, why).boxed_local());
                 return Ok(());
             }
+            // A problem with only this line's output is stored in `ended`, for `report`. Any other error ends the run.
             printed => ended.note(printed)?,
         }
         self.copied = CopiedPrefix::default();
+        // Count the line, and tell the user if it has failed. Then acknowledge it, if printing has needed its record.
         waiter.printer.report(&ended, self.counts);
         if waiter.printer.needs_record(&ended) {
             waiter.acknowledgements.add(&ended.task.id);

@@ -12,9 +12,13 @@
 //! 4. It updates the modification times of the *sources*, the sent files, if the user has edited them while the command
 //!    ran. Otherwise `make` would overlook those edits (see `source_toucher.rs`).
 //!
-//! Each command returns its files as one tar *archive*. A *result* is a returned file, and its *sent version* is the
-//! content that the command received under the same name, if any. Two lines *clash* if they return different content
-//! under one name. Tasks that are fetched without a job follow the same rules, with their ids in place of the lines.
+//! Each command returns its files as one tar file, which is called an *archive* here and is unrelated to the cluster's
+//! archive of tasks. A *result* is a returned file, and its *sent version* is the content that the command received
+//! under the same name, if any. Two lines *clash* if they return different content under one name. Tasks that are
+//! fetched without a job follow the same rules, with their ids in place of the lines.
+//!
+//! Read `commit` and `action_for` first. Most functions whose names begin with `note_` only collect warnings for the
+//! user.
 //!
 //! # Invariants
 //!
@@ -53,14 +57,17 @@ pub(super) struct Destination {
     /// The job whose receipts are opened when its first files arrive. Without a job, `receipts` stays `None`.
     job: Option<String>,
     receipts: Option<Receipts>,
-    /// The schedule or job whose files have arrived last.
+    /// The schedule or job whose files have arrived last. A *series* is either of the two.
     series: Option<Series>,
+    /// True once `prepare` has run.
     is_prepared: bool,
+    /// For each name, the line whose version belongs here (its owner), and the line that has written it last.
     owners: Owners,
     /// The results that earlier commands have written here, according to their receipts.
     results: KnownResults,
     /// The files of a line's earlier run that its retry has not returned, with their content.
     leftovers: BTreeMap<PathBuf, u64>,
+    /// Performs step 4. Its search for changed sources is slow, so it may be postponed and then cover several archives.
     toucher: SourceToucher,
     /// The receipts of the archives that have arrived since the last search for changed sources, in their order.
     awaiting_search: Vec<Receipt>,
@@ -120,6 +127,7 @@ impl Destination {
         }
     }
 
+    /// Names the job whose files will arrive, so that its receipts tell which of them are already here.
     pub(super) fn keep_receipts(&mut self, job: String) {
         self.job = Some(job);
     }
@@ -132,6 +140,7 @@ impl Destination {
             self.note_clash(file, origin);
             self.note_edit(file.name(), action);
         }
+        // The line still owns its names, so that earlier lines do not overwrite its files.
         self.owners.add_returned(origin.rank, &receipt);
         true
     }
@@ -147,8 +156,8 @@ impl Destination {
         self.prepare();
         let receipt = self.receipts.as_ref()?.find(&origin.archive).filter(|receipt| !receipt.awaits_search)?;
         let decide = |file: &ReceivedFile| {
-            let is_received = true;
-            let action = self.action_for(file, origin.rank, is_received);
+            let was_fetched_before = true;
+            let action = self.action_for(file, origin.rank, was_fetched_before);
             (action != FileAction::Write).then_some(action)
         };
         let actions = receipt.files.iter().map(decide).collect::<Option<Vec<_>>>()?;
@@ -159,13 +168,17 @@ impl Destination {
     pub(super) fn commit(&mut self, staging: &Staging, origin: &FileOrigin) -> io::Result<()> {
         self.switch_to(origin);
         let earlier = self.receipts.as_ref().and_then(|all| all.find(&origin.archive));
-        let (is_received, was_awaiting_search) =
-            (earlier.is_some(), earlier.is_some_and(|receipt| receipt.awaits_search));
+        let was_fetched_before = earlier.is_some();
+        // True if an earlier fetch has written the files, but has not completed step 4.
+        let was_awaiting_search = earlier.is_some_and(|receipt| receipt.awaits_search);
+
+        // Step 1: decide. `files` lists all files for the receipt, and `wanted` has the ones to write.
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
             let (name, content) = (Word(staged.name.clone().into()), short_hash(staged.sha256));
             let mut file = ReceivedFile { name, content, sent: staged.sent_version(), is_written: false };
-            let (action, is_clash) = (self.action_for(&file, origin.rank, is_received), self.note_clash(&file, origin));
+            let action = self.action_for(&file, origin.rank, was_fetched_before);
+            let is_clash = self.note_clash(&file, origin);
             self.note_edit(&staged.name, action);
             file.is_written = action == FileAction::Write;
             if file.is_written {
@@ -173,8 +186,13 @@ impl Destination {
             }
             files.push(file);
         }
+
+        // Step 2: make the backups, and write the files.
         let replaceable = self.save_local_files(staging, &wanted)?;
         self.write(staging, &wanted, replaceable)?;
+
+        // Step 3: record what has arrived, in memory and on disk. After step 4, the receipt is stored again without
+        // `awaits_search`.
         let receipt = Receipt {
             archive: origin.archive.clone(),
             line: origin.line,
@@ -188,6 +206,8 @@ impl Destination {
         self.results.add(&receipt);
         self.store(&receipt);
         self.awaiting_search.push(receipt);
+
+        // Step 4: touch the edited sources. If the search is postponed, use the findings of the previous one.
         if !wanted.is_empty() || was_awaiting_search {
             self.toucher.note_results(staging, &self.root, wanted.iter().map(|(file, _)| *file));
         }
@@ -207,8 +227,9 @@ impl Destination {
         }
     }
 
-    /// Prepares for the files of an archive. `task wait --fetch` may name unrelated tasks, and the results of one may
-    /// be sources of the next, so they must not count as its own results.
+    /// Forgets which files this process has written, if the archive belongs to a single task that is unrelated to the
+    /// previous one. `task wait --fetch` may name such tasks, and the results of one may be sources of the next. These
+    /// files must then not be mistaken for results of the next task.
     fn switch_to(&mut self, origin: &FileOrigin) {
         if origin.line == 0 && (origin.series.is_none() || origin.series != self.series) {
             self.touch_changed_sources();
@@ -238,9 +259,10 @@ impl Destination {
         // Comparing a large file takes long, and the file may change again meanwhile.
         for _ in 0..COMPARISONS_MAX {
             let found = LocalVersion::of(&self.root.join(name));
-            let judged = replaceable.get(name).map(|local| local.version);
+            let last_compared = replaceable.get(name).map(|local| local.version);
             // Stop if the name is not a regular file, or if the file has not changed since the last comparison.
-            let Some(version) = found.filter(|_| found != judged) else { break };
+            let Some(version) = found.filter(|_| found != last_compared) else { break };
+            // Local content that differs from the returned file is about to be lost, unless it gets a backup.
             let mut is_discarded = staging.would_change(file);
             if is_discarded && (self.linked_parent(name).is_some() || !self.is_disposable(name, file.sent_version())) {
                 let backup = staging.back_up(file)?;
@@ -259,6 +281,11 @@ impl Destination {
         files: &[(&StagedFile, bool)],
         mut replaceable: ReplaceableFiles,
     ) -> io::Result<()> {
+        // Collect four lists of names for the report, while the old files are still there:
+        // * `links`: symbolic links that become files.
+        // * `followed`: symbolic links to directories through which a file is written.
+        // * `replaced`: files that lose their content without a backup, except clashes, which have their own message.
+        // * `restored`: sent files that are missing locally, and come back.
         let (mut links, mut followed, mut replaced, mut restored) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for &(file, is_clash) in files {
             let (name, path) = (file.name.as_path(), self.root.join(&file.name));
@@ -271,8 +298,12 @@ impl Destination {
                 replaced.push(name);
             }
         }
+
+        // Move the files into place. The closure runs just before each move, and makes another backup if the user has
+        // edited the local file meanwhile. The `restricted` files have got fewer permissions than before.
         let files = Vec::from_iter(files.iter().map(|(file, _)| *file));
         let restricted = staging.commit(&files, |file| self.save_local_file(staging, file, &mut replaceable))?;
+
         restricted.iter().for_each(|name| self.report.restricted.add(name));
         for (names, listed) in [
             (links, &mut self.report.links),
@@ -302,18 +333,21 @@ impl Destination {
 
     /// Makes the sources that have changed since the sending newer than the results that have arrived.
     fn touch_changed_sources(&mut self) {
+        // The toucher is moved out for the call, because the closure borrows `self`.
         let mut toucher = std::mem::take(&mut self.toucher);
         let outcomes = toucher.search_and_touch(&self.root, |file| self.is_unedited_result(file));
         self.toucher = toucher;
         self.note_touches(outcomes);
         for receipt in std::mem::take(&mut self.awaiting_search) {
-            // Single tasks are fetched again in any case.
+            // Only a job needs the mark removed, because single tasks are fetched again in any case.
             if self.receipts.is_some() {
                 self.store(&Receipt { awaits_search: false, ..receipt });
             }
         }
     }
 
+    /// Reports the sources that were touched, or could not be. If they belong to a schedule, the user is also told that
+    /// its sent files are out of date.
     fn note_touches(&mut self, outcomes: Vec<(PathBuf, io::Result<()>)>) {
         if let Some(Series::Schedule(name)) = &self.series
             && outcomes.iter().any(|(_, outcome)| outcome.is_ok())
@@ -340,6 +374,7 @@ impl Destination {
             })
     }
 
+    /// Writes a receipt to disk. Without a job, it only tells later fetches that these files are disposable.
     fn store(&mut self, receipt: &Receipt) {
         if let Some(receipts) = &mut self.receipts {
             if let Err(error) = receipts.add(receipt) {
@@ -397,16 +432,18 @@ impl Destination {
         Ok(())
     }
 
-    /// Decides about a file of the archive with this rank. `is_received` is true if the archive has a receipt.
-    fn action_for(&self, file: &ReceivedFile, rank: u64, is_received: bool) -> FileAction {
+    /// Decides whether to write a file of the archive with this rank. `was_fetched_before` is true if the archive has a
+    /// receipt.
+    fn action_for(&self, file: &ReceivedFile, rank: u64, was_fetched_before: bool) -> FileAction {
         let name = file.name();
+        // A missing file is always written. An existing one stays if a later line owns its name.
         if self.root.join(name).symlink_metadata().is_err() {
             return FileAction::Write;
         }
         if self.owners.owner(name).is_some_and(|owner| owner.rank > rank) {
             return FileAction::Skip;
         }
-        if !is_received {
+        if !was_fetched_before {
             return FileAction::Write;
         }
         // The archive was received before. It replaces the file of an earlier line, but must not revert an edit.

@@ -166,6 +166,7 @@ impl ExecHandler {
         result
     }
 
+    /// Prepares the workspace, runs the command to its end, and returns its result.
     async fn run_command(
         &self,
         cx: &TaskCx,
@@ -173,6 +174,7 @@ impl ExecHandler {
         files: &ReportFiles,
         may_pass_on: bool,
     ) -> Result<Bytes, TaskError> {
+        // Prepare the command's input, its directory and its environment.
         let input = exec.stdin()?;
         let (exec, workspace) = tokio::select! {
             biased;
@@ -182,25 +184,32 @@ impl ExecHandler {
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };
         let command = self.command(&exec, Variables::at_node(cx).await, files)?;
+
         // Completes when the command must stop, and returns its grace period.
         let stop = async {
             cx.cancelled().await;
             // The command gets four fifths of the attempt's grace period. The rest is for killing it and reporting.
             cx.grace() / 5 * 4
         };
-        // Says where the command's output goes if it is too large for a result.
+        // The buffers that capture stdout and stderr. With a store, output that is too large for a result goes there.
         let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
         // `meter` measures the command's peak use of resources.
         let (meter, has_resources) = (PeakUsage::new(cx.resources()), !cx.resources().is_empty());
+        // This guard keeps the resources reserved until all processes have ended, even if the handler is dropped.
         let hold = has_resources.then(|| cx.hold_resources());
         let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
+
+        // Run the command. Meanwhile, watch its files for progress and for waits.
         let work = self.runner.execute(exec, command, io, stop);
         let ended_command = tokio::select! {
             result = with_progress_reports(work, files, cx) => result?,
             never = lend_slot(files) => match never {},
         };
+
+        // Collect the effects, and the files that the command returns from its workspace.
         let effects_read = read_effects(&files.effects, cx.effects());
-        // Checked afterwards, because the files may be evicted while they are read.
+        // This check comes after the read, because the files may be evicted while they are read. Its error takes
+        // precedence over an error of the read, which the eviction may have caused.
         files.check_intact()?;
         effects_read?;
         match workspace {
@@ -246,8 +255,9 @@ impl ReportFiles {
         let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| directory.path().join(name));
         File::create(&effects)?;
         File::create(&progress)?;
-        // The node removes this file when it evicts files of the directory, which `check_intact` detects. No command
-        // writes to it, so it can also carry the locks of waiting processes (see `waiting`).
+        // The third file has two purposes. It marks the directory as intact: the node removes it when it evicts files
+        // there, which `check_intact` detects. And a process of the command locks it while it waits for other tasks,
+        // which `is_waiting` detects.
         let waiting = directory.path().join(spare::INTACT);
         File::create(&waiting)?;
         Ok(Self { effects, progress, waiting, directory: directory.into() })
@@ -341,7 +351,8 @@ fn read_effects(path: &Path, effects: &Effects) -> Result<(), TaskError> {
     Ok(())
 }
 
-/// Reads the file that is at this path now. Returns an error if it is too long, because a part of it would be useless.
+/// Returns the text that a command has written into the file at this path. Returns an error if it is too long, because
+/// a part of it would be useless.
 pub(super) fn written(path: &Path) -> io::Result<String> {
     let file = open(path)?;
     let mut bytes = Vec::new();

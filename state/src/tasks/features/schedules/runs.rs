@@ -86,10 +86,13 @@ impl State {
                 // The members of jobs are neither runs nor hooks.
                 && !self.tasks.jobs.has(task)
             {
+                // If a schedule has delayed its next tick until this task ends, that tick may now happen.
                 self.schedules.on_end(task);
                 self.follow_run(task, changes);
             }
         }
+        // A worker has left, so a run that delays its schedule's ticks may have no worker any more. No tick is proposed
+        // for such a schedule, so its run is checked here.
         if changes[first..].iter().any(|change| matches!(change, ClusterChange::NodeEnded { .. })) {
             self.review_awaited_runs(changes);
         }
@@ -128,6 +131,7 @@ impl State {
         let is_hook = hook_for.is_some() && !is_on(Bug::HookStartsHook);
         // A hook names its schedule in the failure notice that it was submitted with, and a run in its own option.
         let Some(name) = hook_for.map_or(schedule, |notice| notice.schedule) else { return };
+        // This is a copy of the schedule's record, which is stored again below.
         let Ok(mut record) = self.schedules.record(&name) else { return };
         if is_hook {
             record.runs.failed_hook = (is_dead && record.schedule.on_failure.is_some()).then_some(task);
@@ -151,7 +155,8 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) {
         let Some(hook) = &record.schedule.on_failure else { return };
-        // A long queue of small runs could otherwise turn into hooks of many times the quota (N4).
+        // A hook may exceed the quota, up to twice its size (`with_results`). Without any limit, a long queue of small
+        // runs could turn into hooks of many times the quota (N4).
         let bytes_max = if is_on(Bug::HookNeedsRoom) { self.quota.0 } else { self.quota.with_results() };
         let last_hook_stage = record.runs.last_hook.and_then(|task| self.tasks.stage(task));
         if self.tasks.bytes() > bytes_max && last_hook_stage.is_some_and(|stage| !stage.is_final()) {

@@ -5,14 +5,18 @@
 //! reports the names of its waits. The signal may arrive at any time in between. So the state checks the steps again
 //! when it gets the report: the task sleeps only if none of them is ready.
 //!
-//! There are three ways to suspend. A task *sleeps* until a step is ready, for example until its signal has arrived. It
-//! *pauses* if it cannot continue, for example because it cannot read a stored value, and is tried again later; a
-//! `Hold` is a pause that lasts until a client ends it. It *restarts* to begin again with new steps. The *standing* of
-//! a task records that it sleeps or is paused.
+//! There are three ways to suspend, and `suspend` calls one function for each:
+//!
+//! * The task *sleeps* until one of its steps is ready, for example until its signal has arrived (`begin_sleep`).
+//!   `wake` ends the sleep.
+//! * The task *pauses* because it cannot continue, for example because it cannot read a stored value (`begin_pause`).
+//!   It is tried again later. With `Suspension::Hold`, it is halted instead: it waits until a client resumes it.
+//! * The task *restarts*, to begin again with new steps (`restart`).
+//!
+//! The *standing* of a task is its `SuspensionState`, the record that it sleeps or is paused.
 //!
 //! A parameter called `step` is the context in which the command is applied, whereas `name` and `pause.step` name steps
-//! of the workflow. `suspend` calls `begin_sleep`, `begin_pause` or `restart`, and then `wait`, which ends the grant
-//! and makes the task pending.
+//! of the workflow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +43,8 @@ impl Tasks {
         step: &mut Step<'_>,
     ) {
         let (attempt, now) = (Attempt { task: id, number: grant.number }, step.time);
+        // `bounded` cuts the strings to the lengths that the state stores. Each arm returns the earliest time of the
+        // next attempt.
         let not_before = match suspension.bounded() {
             Suspension::Wait(name) => self.begin_sleep(id, &[name], now),
             Suspension::Any(names) => self.begin_sleep(id, &names, now),
@@ -54,6 +60,7 @@ impl Tasks {
             }
             Suspension::Restart(restart) => match self.restart(id, &restart, metadata, step) {
                 Ok(()) => now,
+                // A restart that is refused pauses the task.
                 Err(pause) => {
                     let needs_remedy = false;
                     self.begin_pause(attempt, pause, needs_remedy, now)
@@ -61,7 +68,9 @@ impl Tasks {
             },
         };
         self.workflows.suspensions += 1;
-        // Ending the attempt clears its progress, so it is saved here and restored afterwards.
+
+        // `wait` ends the grant, and makes the task pending. The handler has returned (`Over`), so nothing has to wait
+        // for it to stop. That call also clears the progress, which a suspended task keeps from cluster version 9 on.
         let progress = self.progress_of(&[id]).pop().filter(|_| self.version >= Version::V9);
         self.wait(id, grant, not_before, ProcessStatus::Over, step);
         if let Some((_, progress)) = progress {
@@ -71,8 +80,9 @@ impl Tasks {
 
     /// Lets a task run again, if it sleeps until this step is ready.
     pub(super) fn wake(&mut self, id: TaskId, name: &str, step: &mut Step<'_>) {
-        let place = self.workflows.awaited_names(id).iter().position(|awaited| **awaited == *name);
-        if place.is_some_and(|place| place == 0 || !is_on(Bug::WakesOnlyForFirst)) {
+        let index = self.workflows.awaited_names(id).iter().position(|awaited| **awaited == *name);
+        if index.is_some_and(|index| index == 0 || !is_on(Bug::WakesOnlyForFirst)) {
+            // Remove the record of the sleep. `settle` then queues the task, unless something else holds it back.
             self.workflows.take_standing(id);
             step.changes.extend(self.settle(id));
         }
@@ -80,9 +90,12 @@ impl Tasks {
 
     /// Lets a task sleep until one of these steps is ready. Returns the earliest time of its next attempt.
     fn begin_sleep(&mut self, id: TaskId, names: &[String], now: ClusterTime) -> ClusterTime {
-        // The attempt is suspended at these waits, so its code has not seen any signal that they have taken, even if
-        // its other branches have continued meanwhile (see `withdrawals`).
-        names.iter().for_each(|name| self.note_unreceived(id, name, true));
+        // A signal may have ended one of these waits just now. The attempt is suspended there, so its code has not seen
+        // that signal. Record this, so that the signal can return to the queue if later code abandons the wait.
+        let is_suspended = true;
+        names.iter().for_each(|name| self.note_unreceived(id, name, is_suspended));
+
+        // If a step is already ready, the task does not sleep at all.
         let steps = Vec::from_iter(names.iter().filter_map(|name| self.workflows.step(id, name)));
         if steps.iter().any(|stored| stored.is_ready()) && !is_on(Bug::SleepsPastTheEnd) {
             return now;
@@ -92,6 +105,8 @@ impl Tasks {
             // tasks outside of steps. The task runs again after a delay, so that it neither sleeps for ever nor spins.
             return now + STEP_PAUSE;
         }
+
+        // The standing keeps the task from starting until `wake` removes it, so no delay is needed.
         let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
         let standing = if let [name] = &*names {
             SuspensionState::Asleep(name.clone())
@@ -106,12 +121,15 @@ impl Tasks {
     /// task stays paused until a client resumes it. Returns the earliest time of the next attempt.
     fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, needs_remedy: bool, now: ClusterTime) -> ClusterTime {
         let id = attempt.task;
-        // If the task pauses because it cannot read a signal, the timeout of the wait for that signal still applies.
+        // If the task pauses because it cannot read the value of a signal, the timeout of the wait for that signal
+        // still applies. `note_unread` marks such a signal, and returns that time. If it has passed, the wait times
+        // out as if no signal had come (`drop_unread`), and the task continues immediately.
         let timeout = self.note_unread(id, &pause.step, attempt.number).unwrap_or(ClusterTime::NEVER);
         if timeout <= now {
             self.workflows.drop_unread(id, &pause.step, now);
             return now;
         }
+
         let (kind, pause) = (self.records[&id].record().spec().kind.as_str().into(), Arc::new(pause));
         let (standing, duration) = if needs_remedy {
             (SuspensionState::Halted { kind, pause }, MAX_WAIT)
@@ -124,7 +142,8 @@ impl Tasks {
         timeout.min(now + duration)
     }
 
-    /// Records for its later attempts that a task has paused.
+    /// Records that a task has paused, so that its later attempts know that a client may have replaced its input.
+    /// Does nothing before cluster version 10.
     pub(super) fn note_pause(&mut self, id: TaskId) {
         let mut options = self.records[&id].record().options.unpack();
         if self.version >= Version::V10 && !std::mem::replace(&mut options.was_paused, true) {
@@ -132,8 +151,9 @@ impl Tasks {
         }
     }
 
-    /// Returns the time until the next attempt. For a task outside of workflows, it starts at one second and doubles,
-    /// because such a task usually only waits for the next worker of a rolling deployment (W10).
+    /// Returns the time until the next attempt of a paused task, which is normally `STEP_PAUSE`. For a task outside of
+    /// workflows, it starts at one second and doubles up to that value, because such a task usually only waits for the
+    /// next worker of a rolling deployment (W10). Before cluster version 9, it is always `STEP_PAUSE`.
     fn duration_of_pause(&self, attempt: Attempt, pause: &StepPause) -> Duration {
         let record = self.records[&attempt.task].record();
         let is_in_workflow = record.options.has_steps() || record.options.is_child() || record.options.undoes_step();

@@ -37,6 +37,7 @@ impl Tasks {
     /// otherwise.
     pub(super) fn review_undelivered(&mut self, done: TaskId) {
         let workflows = &mut self.workflows;
+        // `has_rows` is a quick test for the usual case: a task with neither steps nor queued signals.
         if workflows.has_rows(done) && workflows.undelivered_signal(done).is_some() {
             workflows.undelivered.insert(done);
         } else if workflows.undelivered.contains(&done) {
@@ -47,21 +48,27 @@ impl Tasks {
     /// Returns the tasks with such signals, for the task types that begin with the prefix: the done tasks of the last
     /// day, and the dead tasks whose queued signals no replay has taken over.
     pub(crate) fn undelivered_signals(&self, prefix: &str, now: ClusterTime) -> Vec<UndeliveredSignals> {
+        // Both kinds of candidates are visited newest first.
         let done = self.workflows.undelivered.iter().rev().take(VISITED_MAX).copied();
-        // A node of an earlier release would advise sending the signals again, although a replay delivers them.
+        // Before cluster version 11, no dead task is reported. A node of an earlier release would advise sending the
+        // signals again, although a replay delivers them.
         let queues = self.workflows.inbox.tasks_with_queued().take_while(|_| self.version >= Version::V11);
         let dead = queues.take(QUEUES_MAX).filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
+        let stranding = dead.take(VISITED_MAX).filter(|task| self.strands_signals(*task));
+
+        // Count the tasks by their type, and by whether they still await a replay. The first task of each group becomes
+        // its example.
         let mut by_kind = BTreeMap::new();
-        for example in done.chain(dead.take(VISITED_MAX).filter(|task| self.strands_signals(*task))) {
-            let (record, is_dead) = (self.records[&example].record(), !self.is_done(example));
+        for task in done.chain(stranding) {
+            let (record, is_dead) = (self.records[&task].record(), !self.is_done(task));
             let (kind, is_recent) = (&record.spec().kind, record.ended().is_some_and(|end| now < end + REPORTED_FOR));
             if (is_recent || is_dead) && kind.starts_with(prefix) {
-                let first = || {
-                    let signal = self.workflows.undelivered_signal(example).unwrap_or_default().to_owned();
-                    UndeliveredSignals { kind: kind.clone(), tasks: 0, example, signal }
+                let new_group = || {
+                    let signal = self.workflows.undelivered_signal(task).unwrap_or_default().to_owned();
+                    UndeliveredSignals { kind: kind.clone(), tasks: 0, example: task, signal }
                 };
-                let awaits_replay = is_dead && self.lineages.successor(example).is_none();
-                by_kind.entry((kind.clone(), awaits_replay)).or_insert_with(first).tasks += 1;
+                let awaits_replay = is_dead && self.lineages.successor(task).is_none();
+                by_kind.entry((kind.clone(), awaits_replay)).or_insert_with(new_group).tasks += 1;
             }
         }
         by_kind.into_values().take(MAX_PAGE).collect()

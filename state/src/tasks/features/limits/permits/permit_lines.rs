@@ -14,11 +14,16 @@
 //! A steady stream of tasks with a high priority would starve the others. So in one of [`AGED_EVERY`] admissions, on
 //! average, the oldest task that the admitted one has overtaken *moves up* to the admitted task's priority.
 //!
+//! The main functions are `next_seat`, which computes the position, and `move_up_overtaken`. They search two sorted
+//! sets of `Permits`. `lines` has all lines, as pairs of a limit's name and a position. `turns` has the waiting tasks
+//! by limit, tenant and position. `get_next` and `get_prev` return the nearest element of a whole set, which may belong
+//! to another limit or priority, so each search checks what it has found.
+//!
 //! # Invariants
 //!
 //! * The position of a task does not change while the task is in a line.
-//! * A task that was submitted in version 3 has no [`PermitSeat`]. It comes before the other tasks of its priority,
-//!   oldest first.
+//! * A task that was submitted in cluster version 3 has no [`PermitSeat`]. It comes before the other tasks of its
+//!   priority, oldest first.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -41,7 +46,7 @@ pub(crate) struct PermitSeat {
     turn: u64,
 }
 
-/// The key by which a task is sorted in all lines.
+/// The key by which a task is sorted in all lines: the highest priority first, then the lowest turn, then the oldest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LinePosition {
     pub(super) priority: Reverse<i32>,
@@ -49,7 +54,8 @@ pub(super) struct LinePosition {
     pub(super) task: TaskId,
 }
 
-/// The tasks in line, including those that wait for their key, by limit and tenant.
+/// The waiting tasks by limit and tenant. This includes the tasks that must first wait for another task with the same
+/// `one_per` key.
 pub(super) type PermitLines = OrdSet<(Arc<str>, Arc<str>, LinePosition)>;
 
 impl PermitSeat {
@@ -85,29 +91,34 @@ impl LimitedTask {
 }
 
 impl Permits {
-    /// Returns the position for a task that joins the lines. `before` is its previous `PermitStage`. A task that has
+    /// Returns the position for a task that joins the lines. `before` is the stage from which it comes. A task that has
     /// had its turn already goes to the front.
     pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: PermitStage) -> Option<PermitSeat> {
-        // A task from version 3 has no `PermitSeat`, and gets none.
+        // A task from cluster version 3 has no `PermitSeat`, and gets none.
         task.seat?;
         let priority = task.priority;
-        // Its limits reserve a permit for this task, because it has missed its chance before (see `claims`).
+        // A task that has missed its chance to start, for example because its permits were gone when it found a worker,
+        // has a *claim*: its limits reserve a permit for it. It takes the foremost position.
         if self.has_claim(id, task) {
             return Some(PermitSeat::first(priority));
         }
-        // Turn 0 is the foremost position. From version 9 on, the search begins at turn 1, so it ignores the tasks in
-        // that position and puts no task there.
+
+        // Turn 0 is the foremost position. From cluster version 9 on, the search begins at turn 1, so it ignores the
+        // tasks in that position and puts no task there.
         let begin = LinePosition { turn: u64::from(self.version >= Version::V9), ..LinePosition::before(priority) };
         // A *front* is the first task with this priority at one of the task's limits. The tasks on standby count as
-        // fronts, too, because the similar tasks that wait behind them are in no line (see `lanes`).
+        // fronts, too. While such a task lacks a worker, the tasks that need the same workers are taken out of the
+        // lines, so it has to stand for them.
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
+
         // The last task of the same tenant and priority at each limit.
         let last_of_tenant = task.names.iter().filter_map(|name| {
             let end = (name.clone(), task.tenant.clone(), LinePosition::after(priority));
             let (limit, tenant, last) = self.turns.get_prev(&end)?;
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
+
         // A task that returns to the lines, for its next attempt (`Later`) or after it was admitted, joins the earliest
         // front. Any other task goes behind all fronts, and behind its tenant's last tasks.
         let turn = match before {
@@ -133,7 +144,7 @@ impl Permits {
         }
     }
 
-    /// Adds a task that stands in line to the turns of its tenant, or removes it.
+    /// Adds a waiting task to `turns`, once for each of its limits, or removes it.
     pub(super) fn note_turn(&mut self, id: TaskId, task: &LimitedTask, is_in_line: bool) {
         for name in task.names.iter().filter(|_| task.seat.is_some()) {
             let entry = (name.clone(), task.tenant.clone(), task.position(id));
@@ -152,10 +163,15 @@ impl Permits {
         if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(u64::from(AGED_EVERY)) {
             return;
         }
+
+        // Find the oldest among the first tasks of the lower priorities. It was overtaken only if it is older than the
+        // admitted task, which means that its id is smaller.
         let priority = admitted.priority;
         let fronts = admitted.names.iter().flat_map(|name| self.fronts_below(name, priority));
         let Some(oldest) = fronts.map(|front| front.task).min().filter(|oldest| *oldest < id) else { return };
         let Some(task) = self.tasks.get(&oldest).filter(|task| task.seat.is_some()).cloned() else { return };
+
+        // A position must not change within a line, so the task leaves its lines and joins them again.
         self.stop_waiting(oldest, &task);
         if let Some(task) = self.edit(oldest, |task| task.seat = Some(PermitSeat::first(priority))) {
             self.start_waiting(oldest, &task);
@@ -165,14 +181,14 @@ impl Permits {
     /// Returns the first task of each priority below `priority` in the line of a limit, beginning with the lowest
     /// priority. It visits at most `PRIORITIES_MAX` of them.
     fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = LinePosition> + 'a {
-        // The priority of the last task before `end`, which is the next higher priority in the line.
-        let before = move |end: LinePosition| {
+        // The line has the highest priority first, so this walks backwards from its end, one priority at a time. The
+        // closure returns the priority of the last task before `end`, as long as that is below `priority`.
+        let priority_before = move |end: LinePosition| {
             let (line, last) = self.lines.get_prev(&(name.clone(), end))?;
             Some(last.priority.0).filter(|found| line == name && *found < priority)
         };
-        let priorities = std::iter::successors(before(LinePosition::after(i32::MIN)), move |&lower| {
-            before(LinePosition::before(lower))
-        });
+        let lowest = priority_before(LinePosition::after(i32::MIN));
+        let priorities = std::iter::successors(lowest, move |&lower| priority_before(LinePosition::before(lower)));
         priorities
             .take(PRIORITIES_MAX)
             .filter_map(move |lower| first_from(&self.lines, name, LinePosition::before(lower)))
