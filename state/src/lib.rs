@@ -18,9 +18,10 @@
 //!
 //! This crate has no clock, socket, file or thread, and knows nothing of the machines in `protocol` that replicate it.
 //!
-//! The quota is shared by tasks and by everything *beside* tasks. `bytes` is the real size of both. Results may push
-//! the tasks beyond the quota, so when other data asks for room, tasks are *charged* at most seven eighths of the space
-//! that the other data leaves free (`charged_bytes`). Tasks thus never take the last room for keys and locks.
+//! The quota is shared by tasks and by the data *beside* tasks, such as keys and locks. `bytes` is the real size of
+//! both. The size of a result is unknown when its task is accepted, so results may fill the quota. Keys and locks must
+//! still be writable then. So their writes are checked against `charged_bytes`, in which the tasks count for at most
+//! seven eighths of the space that the other data leaves free.
 //!
 //! # Invariants
 //!
@@ -452,18 +453,18 @@ impl State {
     /// and the client can retry it later.
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
-        // This closure serves only the last line: a deliberate bug, which tests switch on to see that it is detected.
-        let has_room_for_any_task = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
         let lacks_room =
             |submission| !self.tasks.has_room(submission, self.quota) || self.waits_for_archive(submission);
+        let is_backlog_over_limit = || self.tasks.backlog() > self.tasks.backlog_limit(self.quota);
+        // Only the deliberate bug `FullForAll` uses this closure.
+        let has_room_for_any_task = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
         operation.submission().is_some_and(lacks_room)
-            || (matches!(operation, Operation::Replay(_))
-                && self.tasks.backlog() > self.tasks.backlog_limit(self.quota))
+            || (matches!(operation, Operation::Replay(_)) && is_backlog_over_limit())
             || (is_on(Bug::FullForAll) && !has_room_for_any_task())
     }
 
     /// Returns true if these tasks fit only after finished tasks have moved to the archive, and that move is in
-    /// progress or due. This applies to the cluster's quota, and to the quota of the tasks' prefix (their team).
+    /// progress or due. This checks the cluster's quota, and `waits_for_team_sweep` the quota of the tasks' prefix.
     fn waits_for_archive(&self, submission: Submission<'_>) -> bool {
         let room = || self.quota.left(self.bytes()).min(self.share_of_tasks().left());
         let pressure = self.pressure();
@@ -571,12 +572,13 @@ impl State {
         self.quota.charge(self.version, self.tasks.bytes(), others) + others
     }
 
-    /// Returns the part of the quota that tasks may take, with its use.
+    /// Returns the part of the quota that tasks may take, and how much of it they use.
     fn share_of_tasks(&self) -> bounds::QuotaShare {
         bounds::QuotaShares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks
     }
 
-    /// Returns the part of the quota that the idempotency keys of counters (marks) may take, with its use.
+    /// Returns the part of the quota that the idempotency keys of counters (*marks*) may take, and how much of it they
+    /// use.
     fn share_of_marks(&self) -> bounds::QuotaShare {
         bounds::QuotaShares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks
     }

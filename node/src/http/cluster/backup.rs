@@ -4,8 +4,9 @@
 //! that copy chunk by chunk, only as fast as the client downloads the backup. If this node does not hold the log, it
 //! uses the master's replica. In the backup, the files of the archive follow the state.
 //!
-//! `save` sends the description of the backup first. `BackupStream::next_part` then gets each further *piece* from
-//! `chunk`, after the last chunk from `archive_part`, and finally adds the encoder's end marker.
+//! `save` sends the description of the backup first. Each call of `BackupStream::next_part` then yields one encoded
+//! *piece* of the response: first the chunks of the state (`chunk`), then the parts of the archive's files
+//! (`archive_part`), and finally the end marker.
 //!
 //! # Invariants
 //!
@@ -48,6 +49,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
     let permit = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
+    // Refuse a command line that is too old to save a backup of this cluster version.
     crate::compat::check_backup_client(&headers, version)?;
     let bundles = if crate::compat::has_archive(version) { state.answer(count_bundles(&client)).await? } else { 0 };
     let status = state.node.status().await.ok_or_else(not_running)?;
@@ -59,6 +61,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
         contents,
     };
     audit::record(&audit::AuditEvent::BackupStarted { by: admission::client_name() });
+
     let (encoder, first) = Encoder::begin(version, description);
     let stopping = state.stopping.clone();
     let (next_chunk, files, pause, last_sent) = (Some(0), BackupCursor::new(bundles), Duration::ZERO, Instant::now());
@@ -75,6 +78,8 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
         encoder,
         _permit: permit,
     };
+
+    // The state of the stream becomes `None` after the end marker.
     let rest = stream::try_unfold(Some(sending), |sending: Option<BackupStream>| async move {
         match sending {
             Some(sending) => sending.next_part().await,
@@ -146,12 +151,14 @@ impl BackupStream {
                 (None, Some(query)) => self.archive_part(query).await?,
                 (None, None) => return Ok(None),
             };
+            // `None` means only that this request had nothing to send, so try the next one.
             if piece.is_some() {
                 return Ok(piece);
             }
         }
     }
 
+    /// Reads and encodes the chunk of the frozen state with this number. Returns `None` after the last chunk.
     async fn chunk(&mut self, place: u32) -> Result<Option<Bytes>, Error> {
         tokio::time::sleep(self.pause).await;
         let begun = Instant::now();
@@ -162,6 +169,8 @@ impl BackupStream {
         Ok(chunk.map(|chunk| self.encoder.chunk(chunk)))
     }
 
+    /// Reads and encodes the next part of an archive file. Returns `None` after the last file, or if the file was
+    /// replaced meanwhile, so that it must be read again from its start.
     async fn archive_part(&mut self, query: Query) -> Result<Option<Bytes>, String> {
         let answer = read_part(&self.client, query).await.map_err(|error| error.to_string())?;
         let Some(part) = self.files.advance(answer) else { return Ok(None) };

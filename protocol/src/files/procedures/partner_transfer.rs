@@ -1,7 +1,12 @@
-//! The transfer of one file to a second place: to the store if it works, or else to a voter.
+//! The transfer of one file to a second location, its *partner*: the output store if that works, or else a voter.
 //!
-//! That second place is the file's *partner*. After an upload, this node looks for a *witness*: another voter that sees
-//! the file in the store. Without one, it sends the file to the voters, one after the other, until one takes it.
+//! Suppose that a command has left a large output on this node, which must survive the loss of the node. If the file
+//! belongs in the output store, the node uploads it, and looks for a *witness*: another voter that sees the file there.
+//! Otherwise, or without a witness, it sends the file to the voters, one after the other, until one takes it.
+//!
+//! The transfer is a `Procedure`, an `async` function that is written by hand. Each step returns a request
+//! (`Next::Ask`), and `resume` gets the response. `cx.ledger` is this node's table of its files and their partners. The
+//! `Intent` says if this node keeps the file too, or hands it over because it leaves.
 //!
 //! # Invariants
 //!
@@ -74,6 +79,7 @@ impl Procedure for PartnerTransfer {
         match (self.stage, response) {
             (TransferStage::Preparing, Response::Voters(_)) => Next::Ask(Request::Find(vec![id])),
             (TransferStage::Preparing, Response::Files(found)) => {
+                // If the file is not on the disk, the ledger forgets it, and it needs no partner.
                 cx.note_vanished(&[id], &found);
                 self.age = found.first().map_or(Duration::ZERO, |file| file.age);
                 if cx.ledger.file(id).is_some() && cx.belongs_in_store(id) && !cx.ledger.is_stored(id) {
@@ -90,6 +96,7 @@ impl Procedure for PartnerTransfer {
                 (self.stage, self.voters) = (TransferStage::SeekingWitness, cx.ranked_voters(id.task().0).into());
                 self.ask_next_witness(cx)
             }
+            // A request has failed, for example the upload. A voter may still take the file.
             (TransferStage::Preparing | TransferStage::Uploading, _) => self.begin_sending(cx),
             (TransferStage::SeekingWitness, Response::Locations(found)) if found == [FileLocation::Stored] => {
                 self.confirm_stored(cx)
@@ -97,12 +104,14 @@ impl Procedure for PartnerTransfer {
             (TransferStage::SeekingWitness, Response::Locations(found))
                 if matches!(found[..], [FileLocation::No | FileLocation::Unknown]) =>
             {
-                // The voter does not see the file, so the two nodes may not share the store.
+                // The voter does not see the file. If no file is confirmed for long after this time, the nodes probably
+                // do not share the store.
                 cx.unseen_since.get_or_insert(cx.now);
                 self.ask_next_witness(cx)
             }
             (TransferStage::SeekingWitness, _) => self.ask_next_witness(cx),
             (TransferStage::Sending(voter), Response::Locations(found)) => {
+                // If the voter now has the file, or sees it in the store, this records the partner.
                 found.into_iter().for_each(|location| cx.note_location(id, voter, location, self.intent));
                 self.send_to_next_voter(cx)
             }
@@ -131,6 +140,7 @@ impl PartnerTransfer {
     /// Begins to offer the file to the voters. This ends the transfer immediately if the file already has a partner,
     /// such as the store.
     fn begin_sending(&mut self, cx: &mut StepContext<'_>) -> Next {
+        // The task's number breaks ties between equally good voters, so that the files spread over them.
         self.voters = cx.ranked_voters(self.file.id.task().0).into();
         self.send_to_next_voter(cx)
     }
@@ -142,6 +152,7 @@ impl PartnerTransfer {
             self.stage = TransferStage::Sending(voter);
             return Next::Ask(Request::Put { node: voter.node, file, age, intent });
         }
+        // If this transfer was a retry and has found no partner, this schedules the next one.
         cx.ledger.end_retry(file.id, cx.now);
         if lacks_partner { Next::fail(&self.obstacle) } else { Next::DONE }
     }

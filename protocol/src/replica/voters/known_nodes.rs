@@ -9,14 +9,16 @@
 //! has been silent. After `replace_after`, the voter counts as *lost*, and the policy chooses a replacement among the
 //! linked members.
 //!
-//! The *policy* is the pure function that chooses the next change. The *shortlist* limits the members that one check
-//! looks at, and *probation* records how well nodes keep up. The roster's `preferred` nodes are those to which an
-//! operator has promised a vote. A *run* is one incarnation of a node.
+//! Read `next_change` first. It works in this order:
 //!
-//! `next_change` works in this order: `facts` sorts the nodes into sets, `lost` finds those to give up, `inherited`
-//! passes promised votes on to successors, `policy::next` chooses a change, and `is_confirmed` delays it until both
-//! majorities have answered. A *successor* is a new node that has appeared under the address or the name of a node
-//! without a link.
+//! 1. `facts` sorts the nodes into sets. In a large cluster, it looks only at a *shortlist* of the members.
+//! 2. `lost` finds the nodes to give up.
+//! 3. `inherited` handles the roster's `preferred` nodes, to which an operator has promised a vote. If a new node has
+//!    appeared under the address or the name of one without a link, this *successor* inherits the promise.
+//! 4. `policy::next`, a pure function, chooses a change.
+//! 5. `is_confirmed` delays a change of the voters until both majorities have answered.
+//!
+//! In names such as `linked_run`, a *run* is one incarnation of a node.
 //!
 //! # Invariants
 //!
@@ -68,6 +70,7 @@ pub(in crate::replica) struct KnownNodes {
     /// The members that are not alive.
     dead: BTreeSet<NodeId>,
     shortlist: Shortlist,
+    /// Records how long each learner has kept up, and which nodes were given up lately.
     probation: Probation,
     /// The incarnation of each node to which a link is up.
     links: BTreeMap<NodeId, Incarnation>,
@@ -246,9 +249,12 @@ impl KnownNodes {
             return NextChange::Nothing;
         }
         self.check_at = now + self.profile.election_timeout / 2;
+
         let facts = self.facts(now, consensus, snapshot_sender, (state, version));
         let lost = self.lost(now, &facts, state.roster());
         let roster = &self.inherited(state.roster());
+
+        // The stable learners have kept up for long enough to replace a healthy voter.
         let stable = self.probation.stable(now, self.profile, &facts.learners & &facts.heard);
         // A lost node counts as unreliable if it failed although it was reachable. For a voter, the link alone does not
         // show that: a silent voter may just be frozen, with a link that has not broken yet.
@@ -257,6 +263,7 @@ impl KnownNodes {
         };
         let unreliable = self.probation.unreliable(now, lost.iter().copied().filter(has_failed));
         self.update_shortlist(&facts, roster, &unreliable);
+
         let next = policy::next(&policy::PolicyView {
             leader: self.node,
             roster,
@@ -279,6 +286,8 @@ impl KnownNodes {
             NextChange::Wait(what) => Some(what.clone()),
             _ => None,
         };
+
+        // A change of the voters waits for its confirmation, which is checked again after one heartbeat.
         match &next {
             NextChange::Change { voters, .. } | NextChange::HandOver { voters, .. }
                 if *voters != facts.voters && !self.is_confirmed(now, voters, &facts) =>
@@ -303,6 +312,7 @@ impl KnownNodes {
     /// Returns true if a majority of the old and of the new voters has answered a message that was sent after this
     /// change was decided.
     fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, facts: &CheckedNodes<'_>) -> bool {
+        // The first call only records the decision. That is repeated if the voters differ, or the decision is too old.
         let is_recent =
             |(since, decided): &(Nanos, _)| decided == voters && now < *since + self.profile.election_timeout;
         let Some((since, _)) = self.decided.as_ref().filter(|decided| is_recent(decided)) else {
@@ -415,6 +425,7 @@ impl KnownNodes {
     /// Adds the zones and the nodes that must not vote. Both come from the offer that is stored with a node's session.
     fn read_offers<'a>(&self, state: &'a State, facts: &mut CheckedNodes<'a>) {
         for &node in facts.voters.iter().chain(&facts.learners).chain(&facts.candidates) {
+            // Ignore the session of an earlier process of a linked node.
             let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
             let offer = state.announced_by(node).filter(|_| is_current);
             facts.zones.extend(offer.map(|offer| (node, offer.zone())));
@@ -452,11 +463,12 @@ impl KnownNodes {
         let mut lost = BTreeSet::new();
         for &node in members.difference(&facts.heard) {
             let since = *self.silent.entry(node).or_insert(now);
-            // A learner that is dropped too early can become one again. A voter gets more time, and so does a node with
-            // a slow disk. But a silent voter gets the short timeout if a replacement for it has appeared.
-            let deserves_long_timeout = facts.voters.contains(&node) || facts.answering.contains(&node);
+            // A node that answers but does not keep up, for example because of a slow disk, gets the full timeout. So
+            // does a silent voter, unless a replacement for it has appeared. A silent learner gets the short timeout,
+            // because it can become a learner again.
             let is_silent = !facts.answering.contains(&node);
-            let is_short = !deserves_long_timeout || is_silent && self.has_newcomer(node, since, facts, roster);
+            let is_learner = !facts.voters.contains(&node);
+            let is_short = is_silent && (is_learner || self.has_newcomer(node, since, facts, roster));
             let timeout = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
             if now >= since + timeout || self.is_displaced(node, &facts.voters) {
                 lost.insert(node);

@@ -1,16 +1,18 @@
 //! The methods of `Worker` that compute its *offer*: what it tells the master that it can run.
 //!
-//! The offer lists the worker's task types, labels, slots and resources, and changes as the worker runs. For example,
-//! when a handler begins to wait for a child task, it lends its slot, and the offer gets one more slot. Each change is
-//! announced with a `Hello`. A *share* is a set of slots and task types that an external program adds to the node's
-//! own.
+//! The offer lists the worker's task types, labels, slots and resources, and changes as the worker runs. The worker
+//! announces each change with a `Hello`. `offer` assembles the offer from fields of the worker. `lend` and the
+//! `review_…` methods recompute these fields, and call `announce_offer` if one has changed.
 //!
-//! A waiting handler is a *parent*, and the *depth* of a task is its nesting level; `loans` explains how they limit
-//! lent slots. To *prefetch* is to accept attempts beyond the slots. An *allocation* is the resources and GPUs that one
-//! attempt holds.
+//! Most changes come from waiting handlers. Suppose that all four slots of a worker have a handler that waits for a
+//! child task. The children could never run, so each such *parent* lends its slot and its CPUs, and the offer grows to
+//! eight slots. These slots must not admit four more parents. So a loan is *bounded* at first: the slot goes only to
+//! tasks of another depth, that is, another level of nesting. A parent cannot lend its memory or its devices, and a
+//! task that has any is a *resource holder*.
 //!
-//! `offer` assembles the offer from fields of the worker. `lend` and the `review_…` methods recompute these fields, and
-//! call `announce_offer` if one has changed.
+//! An *allocation* is the resources and GPUs that one attempt holds. To *prefetch* is to accept attempts beyond the
+//! slots. In clusters of older versions, external workers have no sessions of their own, and each adds a *share* of
+//! slots and task types to its node's offer.
 
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ impl Worker {
     pub(super) fn offer(&self) -> WorkerOffer {
         let mut offer = self.config.offer.clone();
         offer.kinds.retain(|kind| !self.withheld.contains(kind));
+
+        // Add the lent slots and the shares. A worker that is ending offers no slots.
         if offer.slots > 0 {
             offer.slots = offer.slots.saturating_add(self.lent);
         }
@@ -33,17 +37,19 @@ impl Worker {
         if !self.is_open() {
             offer.slots = 0;
         }
+
+        // The master does not count the handlers of earlier sessions that still run, so their resources are left out.
         offer.resources -= &self.held_by_old_sessions;
         offer.held_by_parents.clone_from(&self.held_by_parents);
-        // Shares, resources and the fields below all count against an offer's limit for labels. If the offer becomes
-        // too large, the optional part is left out. Shares exist only in clusters that are too old for resources, so
-        // the resources are dropped then.
+
+        // Shares, resources and the fields below are encoded as labels, and `check_offer` limits the number of labels.
+        // So each optional part is left out if the offer does not fit with it. A cluster with shares is too old for
+        // resources, so the resources can be dropped there.
         if !offer.shares.is_empty() && check_offer(&offer).is_err() {
             offer.resources = Resources::default();
         }
         offer.nesting = self.nesting;
         offer.prefetch = self.prefetch.size();
-        // These fields count as a label, and the worker may already have the maximum number of labels.
         if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
             (offer.nesting, offer.prefetch) = (None, 0);
         }
@@ -60,6 +66,7 @@ impl Worker {
 
     /// Schedules a `Hello` for this time at the latest, because the offer has changed.
     pub(super) fn announce_offer(&mut self, by: Nanos) {
+        // The master's last welcome was for the previous offer. Without a welcome, the next request is a `Hello`.
         self.announcement.on_change();
         self.is_welcome = false;
         self.next_request_at = self.next_request_at.min(by);
@@ -98,15 +105,20 @@ impl Worker {
         if lent > 0 {
             self.prefetch.on_loan(now);
         }
+
+        // If a slot stays free for long, a parent may be waiting for a task of its own depth. `on_time` then lifts the
+        // bound from the oldest loan.
         let slots = self.slots_with(lent);
         let has_free_slot = self.running() < slots as usize;
         self.attempts.loans.on_time(now, has_free_slot);
-        // A bounded loan is only for tasks of other depths than its parent, so one depth cannot use these slots.
-        // `Nesting` tells the master these limits, and is left out if they restrict nothing.
+
+        // `Nesting` tells the master the limits for depths, and is left out if they restrict nothing. For example, four
+        // slots and three bounded loans allow seven attempts, but at most four of any one depth.
         let per_depth = slots - self.attempts.loans.bounded();
         let nesting = self.min_depth().map(|min_depth| Nesting { slots, per_depth, min_depth });
         let nesting =
             nesting.filter(|it| self.config.offer.slots > 0 && (per_depth < slots || it.min_depth > Depth::TOP));
+
         if (self.lent, self.nesting) != (lent, nesting) {
             (self.lent, self.nesting) = (lent, nesting);
             self.most_lent = self.most_lent.max(lent);
@@ -125,6 +137,7 @@ impl Worker {
         {
             return;
         }
+        // `sum` adds up the allocations that it selects by the fence and the session of their attempts.
         let of_parents =
             self.allocations.sum(|fence, _| self.attempts.loans.is_lent(fence) && !is_on(Bug::LendsNoProcessors));
         let of_old_sessions = self.allocations.sum(|_, session| self.session().is_some_and(|own| own != session));
@@ -132,23 +145,25 @@ impl Worker {
             (self.held_by_parents, self.held_by_old_sessions) = (of_parents, of_old_sessions);
             self.announce_offer(now + HELLO_PAUSE * self.lent);
         }
+        // Offer the taken GPUs again that have become free.
         if !self.taken_gpus.is_empty() {
             self.review_gpus(now, GpuSet::NONE);
         }
     }
 
-    /// Corrects the master's idea of which GPUs are free. `named` are the GPUs of a grant. If one of them is still in
-    /// use, the offer lists all GPUs in use as taken. Each leaves that list when it becomes free.
-    pub(super) fn review_gpus(&mut self, now: Nanos, named: GpuSet) {
-        let held = self.allocations.held(&self.config.gpu_ids);
-        let taken = if held.overlaps(named) { held } else { held & self.taken_gpus };
+    /// Corrects the master's idea of which GPUs are free. `granted` are the GPUs of a new grant. If one of them is
+    /// still in use here, the master's idea is wrong, so the offer lists all GPUs in use as taken (`taken_gpus`). Each
+    /// leaves that list when it becomes free.
+    pub(super) fn review_gpus(&mut self, now: Nanos, granted: GpuSet) {
+        let in_use = self.allocations.held(&self.config.gpu_ids);
+        let taken = if in_use.overlaps(granted) { in_use } else { in_use & self.taken_gpus };
         if std::mem::replace(&mut self.taken_gpus, taken) != taken {
             self.announce_offer(now);
         }
     }
 
-    /// Announces a change of `KeeperRoom`, the capacity for resource holders: tasks that keep memory or devices while
-    /// they wait (M14).
+    /// Announces a change of `KeeperRoom`, the capacity for resource holders. The offer has it only while a resource
+    /// holder waits for a task. The master then admits another one only if resources remain for their children (M14).
     pub(super) fn review_resource_holders(&mut self, now: Nanos) {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;
@@ -157,13 +172,16 @@ impl Worker {
         let resource_holders = Vec::from_iter(
             self.allocations.resource_holders().map(|(fence, _)| fence).filter(|it| running.contains_key(it)),
         );
-        // Each item is the fence of an attempt with its CPUs. The `others` have never waited for a task, so
-        // their slots and CPUs may go to any task.
-        let lenders = self.allocations.resource_holders().filter(|it| loans.is_lent(it.0));
-        let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|it| loans.is_parent(it.0));
-        let deepest = parents.iter().map(|it| running[&it.0].depth).max();
-        // `stall` measures how long the resource holders have waited since one of them last started or ended. After a
-        // long wait, `stalled` and `is_overdue` let the master use the resources that it keeps free for their children.
+
+        // Split the resource holders that lend their slots. The `others` have never waited for a task, so their slots
+        // and CPUs may go to any task. Each item is the fence of an attempt with its CPUs.
+        let lenders = self.allocations.resource_holders().filter(|&(fence, _)| loans.is_lent(fence));
+        let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|&(fence, _)| loans.is_parent(fence));
+        let deepest = parents.iter().map(|(fence, _)| running[fence].depth).max();
+
+        // A parent may be waiting for the very task that the master holds back. So `stall` measures how long the
+        // resource holders have waited since one of them last started or ended. After a long wait, `stalled` and
+        // `is_overdue` let the master use the resources that it keeps free for their children.
         self.attempts.loans.stall.follow(now, resource_holders, deepest.is_some());
         let room = deepest.map(|deepest| KeeperRoom {
             deepest,
@@ -192,9 +210,9 @@ impl Worker {
         let may_be_prefetched =
             delivery == Delivery::AtLeastOnce || state::mutants::is_on(state::mutants::Bug::PrefetchesAtMostOnce);
         let prefetched = if may_be_prefetched && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
+        // An external worker (`is_outside`) has no slot for hooks.
         let extra = prefetched + u32::from(depth == Depth::HOOK && !self.is_outside);
-        // `most_lent` is the highest number of lent slots so far. An external worker (`is_outside`) has no slot for
-        // hooks.
+        // `most_lent` is the highest number of lent slots so far, and `ended` has the results that wait for the log.
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
     }
 

@@ -47,6 +47,7 @@ def load_with_project(names: list[str]) -> None:
     ``manage.py`` loads the project in the same way as each process of its worker does.
     """
     if script := next(filter(is_django_script, names), None):
+        # Importing `_manage` runs the script, so set up the arguments and the path as if a user had started it.
         sys.argv[:] = [os.path.abspath(script), "tenure_worker"]
         sys.path.insert(0, os.path.dirname(os.path.realpath(script)))
         load(["tenure.django._manage"])
@@ -76,6 +77,8 @@ def find(
     # By task type: all `@tenure.task` functions of this process, and only the tasks of the named modules.
     marked, in_named_modules = _grouped_by_kind(_marked_functions()), _grouped_by_kind(functions_of(*named))
     wanted = kinds or (in_named_modules if in_named_modules and not takes_all else marked)
+
+    # Choose one function for each wanted type. In the merged mapping, the named modules override the others.
     found = {}
     for kind, functions in {**marked, **in_named_modules}.items():
         try:
@@ -87,9 +90,13 @@ def find(
             if kinds or kind in in_named_modules:
                 raise Unusable(error) from None
             note(f"skips `{kind}`: {error}")
+
+    # Warn about each different function that was overridden. `_origin` says where a function is defined.
     for kind, chosen in found.items():
         for other in filter(chosen._differs_from, marked.get(kind, ())):
             note(f"has two tasks of the type `{kind}`, and uses {chosen._origin}, not {other._origin}; rename one")
+
+    # Fail if a requested type is missing or nothing was found, and mention the tasks that the default leaves out.
     if missing := sorted(set(kinds or ()) - set(found)):
         raise Unusable(f"these modules have no task `{missing[0]}`")
     if not found:
@@ -104,6 +111,7 @@ def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
     # `isinstance` would make a lazy object of a framework load itself.
     named = [one for module in modules for one in list(vars(module).values()) if issubclass(type(one), TaskFunction)]
     named_kinds, module_prefixes = {one.kind for one in named}, tuple(f"{module.__name__}." for module in modules)
+    # Add the marked functions that are no global names, such as members of classes, if their types are unambiguous.
     # `has_path` is false for a function that was created inside a call, which another process may not repeat.
     defined = _grouped_by_kind(
         one for one in _marked_functions() if f"{one.__module__}.".startswith(module_prefixes) and one._origin.has_path

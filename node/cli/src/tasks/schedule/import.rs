@@ -1,12 +1,14 @@
 //! `tenure schedule import`: each job of a crontab becomes a schedule that does what cron did.
 //!
 //! A *job* here is one line of a crontab, and is unrelated to `tenure job`. The name of its schedule is derived from
-//! the line, so importing the same crontab again replaces the schedules and adds no duplicates. A job's `order` is the
-//! input of its task: the command and its settings.
+//! the line, so importing the same crontab again replaces the schedules and adds no duplicates.
 //!
 //! `run` reads the crontabs (`Args::jobs`), builds a schedule for each job (`Args::schedule`), adds these schedules,
-//! and then removes outdated ones. A `Planned` is a job with the name of its schedule. Its `place` is its position in
-//! the crontab, for messages, and its `former_name` is the name that earlier releases gave to the same schedule.
+//! and then removes outdated ones. Each job is a `Planned`, with these fields among others:
+//!
+//! * `name` is the name of its schedule. Earlier releases derived another name from the same line, `former_name`.
+//! * `order` is the input of its task: the command and its settings. `order.crontab` names the crontab that it is from.
+//! * `place` is its position in the crontab, for messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -99,7 +101,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
             output.note(format!("{}: {other_crontab} has the same job, and it runs only once; {advice}", job.place));
         }
 
-        // The schedule that an earlier import has created for this job, possibly under another name.
+        // The schedule that an earlier import has created for this job. It has the job's name or its former name, or
+        // it has the same line with other `--needs`, and therefore a third name.
         let earlier = changes::earlier(job, schedule, &existing);
         let changes = earlier.map(|earlier| changes::between(earlier, schedule)).unwrap_or_default();
         if args.dry_run {
@@ -157,7 +160,7 @@ impl Args {
             let changes: Vec<_> = changes.iter().map(FlagChange::to_string).collect();
             output.note(format!("{name} {verb} {}", changes.join(", ")));
         }
-        // The earlier schedule of this line has another name, so it stays beside the new one.
+        // An import with other `--needs` has named the schedule differently. Without `--prune`, that schedule stays.
         if !self.prune && ![name, &job.former_name].contains(&&earlier.name) {
             output.note(format!("{name} does not replace {}, which has other --needs, so both run", earlier.name));
         }
@@ -207,14 +210,17 @@ impl Args {
             Some(name) => vec![name.clone()],
             None => self.files.iter().map(|file| sources::name_of(file)).filter(|name| !name.is_empty()).collect(),
         };
-        // A directory also matches the crontabs that have been deleted from it.
+        // A schedule records the name of its crontab. If the user has named a directory, every crontab in it matches,
+        // even one whose file has been deleted since.
         let directory_of =
             |crontab: &'a str| crontab.rsplit_once('/').filter(|_| self.name.is_none()).map(|(directory, _)| directory);
         let is_imported_crontab =
             |crontab: &'a str| names.iter().any(|name| name == crontab || directory_of(crontab) == Some(name));
+
         let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.name).collect_tree();
-        let ours = existing.values().filter(|known| known.crontab.as_deref().is_some_and(is_imported_crontab));
-        ours.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
+        let from_these_crontabs =
+            existing.values().filter(|known| known.crontab.as_deref().is_some_and(is_imported_crontab));
+        from_these_crontabs.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
     }
 }
 
@@ -258,6 +264,7 @@ fn print_dry_run(job: &Planned, schedule: &NewSchedule, changes: &[FlagChange], 
     ));
 }
 
+/// Removes a schedule, or prints that it would. A schedule that is missing already is no error.
 async fn remove(name: &String, is_dry_run: bool, cluster: &Cluster, output: &Output) -> Result<(), Diagnostic> {
     if !is_dry_run {
         return match cluster.fetch(schedules::REMOVE.at(name)).await {

@@ -4,12 +4,13 @@ A Python worker has a supervisor, which talks to the cluster, and a pool of *chi
 run the task functions. The pool's :class:`Plan` says how many children there should be. A child that *retires* gets no
 more attempts, and ends after its last one.
 
-Suppose that each process has one slot, and a function that is not ``async`` waits for a child task. That function
-**holds** its process, but lends its slot. The slot goes to a further process, which starts when no other one is free,
-and ends when it is not needed.
+Suppose that each process has one slot, and a function that is not ``async`` waits for the result of another task. The
+function lends its slot, but its process can run nothing else: the function **holds** it. So ``replenish`` starts a
+further process for the lent slot if no other one is free, and ``tick`` ends it when it has not been needed for a while.
 
-Besides the children of the plan, there are two kinds of **extra** processes. A **quarantine** process runs suspects,
-the tasks that may have crashed a shared process. Others run attempts that need their own environment variables.
+Besides the children of the plan, there are two kinds of **extra** processes. If a process crashes while it runs several
+tasks, each of them is a *suspect*, and runs next in a **quarantine** process, away from other tasks. The second kind
+runs attempts that need their own environment variables.
 
 A child begins in three stages: ``launch`` creates it, ``admit`` lets it proceed once no earlier child has its GPUs, and
 ``note_ready`` records that it can run tasks. To end it, ``_dismiss_if_done`` sends ``Exit`` and sets a deadline, at
@@ -116,14 +117,17 @@ class State:
 
     @property
     def takes_suspects(self) -> bool:
+        """True if it is a quarantine process that is not ending."""
         return self.is_quarantine and self.exit_at is None and not self.is_killed
 
     @property
     def is_serving(self) -> bool:
+        """True if it has started, and takes ordinary attempts."""
         return self.is_ready and self.takes_plain
 
     @property
     def busy(self) -> int:
+        """The number of its attempts that use their slots, and have not lent them."""
         return len(self.runs) - self.waiting
 
 
@@ -183,11 +187,13 @@ class Processes:
     def launch(
         self, *, is_quarantine: bool = False, env: Mapping[str, str] | None = None, gpu_ids: Iterable[str] = ()
     ) -> Child | None:
+        """Start a child. Returns ``None`` if the system refuses that."""
         try:
             child = self._plan.launch(self._listener, is_quarantine or self._plan.slots == 1, env)
         except OSError as error:
             self.pause(str(error))
             return None
+        # A quarantine process retires from the start, so that it gets no ordinary attempts.
         self.states[child] = State(is_quarantine, env, frozenset(gpu_ids), is_retiring=is_quarantine)
         child.start()
         self.admit()
@@ -206,11 +212,13 @@ class Processes:
         """Start the children that are missing. One that retires is replaced as soon as it has a free slot."""
         present = self._planned_children()
         usable = [state for state in present if not state.holders]
+        # Note that no child is surplus. `tick` dismisses surplus children only `SPARE_TIME` after this was last true.
         if len(usable) <= self._plan.children:
             self._needed_at = now()
-        # Held children are replaced only if no other child has a free slot.
-        counted = present if any(map(self.room, usable)) else usable
-        missing = self._plan.children - len(counted)
+
+        # Held children count as missing only if no other child has a free slot.
+        has_free_slot = any(map(self.room, usable))
+        missing = self._plan.children - len(present if has_free_slot else usable)
         allowed = self.limit - self.held() - len(usable)
         for _ in range(min(missing, allowed)):
             if not self.is_closed and now() >= self._next_launch:
@@ -245,7 +253,10 @@ class Processes:
             self._timers.set()
 
     def quarantine_process(self) -> Child | None:
-        """Return a process for a suspect. If there are many, they share some, and each crash divides them further."""
+        """Return a process for a suspect: an idle one, or else a new one.
+
+        With ``QUARANTINE_MAX`` processes, suspects must share one. Each further crash splits them into smaller groups.
+        """
         is_full = sum(state.takes_suspects for state in self.states.values()) >= QUARANTINE_MAX
         spare = self.least_busy(lambda state: state.takes_suspects and state.is_ready and not state.runs)
         return spare or (
