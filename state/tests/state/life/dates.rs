@@ -146,6 +146,24 @@ fn a_clock_that_was_behind_leaves_no_dates_to_make_up_for() {
 }
 
 #[test]
+fn a_return_affects_no_other_schedule_with_the_same_expression() {
+    // The schedules are listed in the order of their names, so `s` is once the second and once the first.
+    for name in ["a", "z"] {
+        let mut world = World::scheduled(cron(), Overlap::Parallel, Missed::Once);
+        world.lead(DATE - 300 * MINUTE);
+        let (overlap, missed, limits) = (Overlap::Parallel, Missed::Once, TaskLimits::default());
+        let schedule = Box::new(Schedule { timing: cron(), task: task(), overlap, missed, limits });
+        let next = world.state.next_date().expect("`s` has returned to the wrong clock");
+        let set = ScheduleOperation::Set { name: name.into(), schedule, next };
+        assert_eq!(world.client(Operation::Schedule(set)), Answer::Ok);
+
+        world.lead(DATE + MINUTE);
+        let skips = Vec::<Skips>::try_from(world.state.query(&Query::Skips(vec!["s".into(), name.into()]))).unwrap();
+        assert_eq!((skips[0].missed, skips[1].missed), (0, 300));
+    }
+}
+
+#[test]
 fn a_daily_schedule_goes_on_where_it_was_before_the_clock_was_behind() {
     let mut world = World::scheduled(Timing::Every(Duration::from_secs(24 * 3600)), Overlap::Parallel, Missed::All);
     for date in [DATE + MINUTE, DATE - 240 * HOUR, DATE + HOUR] {

@@ -168,7 +168,7 @@ impl Schedules {
     fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
         let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
         // Many schedules have the same expression. After an outage, each would compute the same long list. So this maps
-        // each timing to the index of its first list in `all`, which later schedules copy.
+        // everything that `DueDates::of` depends on to the index of the first list in `all`, which later ones copy.
         let mut list_index_by_timing = BTreeMap::new();
         for (next, name) in ticks {
             if dates >= DATES_MAX || computed >= COMPUTED_MAX {
@@ -177,7 +177,7 @@ impl Schedules {
             let record = &self.records[name];
             let list_index = match &record.schedule.timing {
                 Timing::Cron { expression, zone } => *list_index_by_timing
-                    .entry((expression, zone, next, record.schedule.missed == Missed::All))
+                    .entry((expression, zone, next, record.schedule.missed == Missed::All, record.tally.returned_from))
                     .or_insert(all.len()),
                 Timing::Every(_) => all.len(),
             };
