@@ -5,8 +5,10 @@
 //! gateway renews the session. The `lease` of a connection is the time for which the gateway knows that the session is
 //! alive (see `session_renewals`).
 //!
-//! While the cluster has no master, a client that accepts old data gets a read-only connection. The cluster does not
-//! know such a connection, so the field `current` of its session is `None`, and nothing is renewed for it.
+//! A session can outlive its connection, because the client may resume it at another node. So the cluster records which
+//! connection a session has at present, and the field `current` is that record. While the cluster has no master, a
+//! client that accepts old data gets a read-only connection. The cluster does not know such a connection, so its
+//! `current` is `None`, and nothing is renewed for it.
 //!
 //! `Err(HangUp(..))` closes the connection, and may contain a line for the log.
 //!
@@ -40,9 +42,12 @@ impl Gateway {
         let wanted = Duration::from_millis(hello.timeout_ms.max(0).cast_unsigned().into());
         let timeout = wanted.min(self.config.max_timeout).max(self.config.min_timeout);
         let resumes = (hello.session != 0).then(|| SessionId(hello.session.cast_unsigned()));
+        // A new session keeps the password that the connection has already. A resumed one must present its own.
         if resumes.is_some() {
             connection.password = hello.password;
         }
+
+        // The service that this node can offer depends on whether the cluster has a master.
         match self.ensemble.service {
             Service::Full => {}
             Service::ReadOnly if hello.read_only == Some(true) => {
@@ -56,6 +61,8 @@ impl Gateway {
         if resumes.is_none() {
             self.refuse_if_client_is_ahead(&hello)?;
         }
+
+        // Open or resume the session in the cluster. The handshake continues in `on_connected`.
         let label = format!("zookeeper {}", connection.peer);
         let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
         connection.phase = ConnectionPhase::Calling(ClusterCall::Connect(hello, timeout, self.now));
@@ -72,7 +79,8 @@ impl Gateway {
         current: state::Connection,
     ) -> Result<(), HangUp> {
         self.refuse_if_client_is_ahead(&hello)?;
-        // The session may have ended, or may have been resumed by another connection, in the meantime.
+        // The session may have ended, or may have been resumed by another connection, in the meantime. Or the call has
+        // taken so long that too little of the lease is left for a reply.
         if self.znodes.tree.connection(current.session) != Some(current) || !lease.allows_reply(self.now) {
             return Err(HangUp(None));
         }
@@ -90,6 +98,7 @@ impl Gateway {
     pub(super) fn note_sign_of_life(&self, connection: &mut GatewayConnection) {
         match &mut connection.session {
             Some(GatewaySession { current: Some(_), lease, .. }) => lease.want(),
+            // A read-only connection needs no confirmation from the cluster.
             Some(GatewaySession { current: None, lease, .. }) => lease.confirm(self.now),
             None => {}
         }
@@ -109,6 +118,7 @@ impl Gateway {
         if self.due.is_empty() || self.renew_at > self.now {
             return;
         }
+        // Only one renewal is in flight at a time. `on_renewed` allows the next one.
         self.renew_at = Nanos::NEVER;
         let sessions: Vec<_> = std::iter::from_fn(|| self.due.pop_first()).take(MAX_RENEWED).collect();
         self.call(CallReason::Renewal(sessions.clone(), self.now), CallWork::RenewAll(sessions), TIMEOUT);
@@ -124,6 +134,7 @@ impl Gateway {
         self.renew_at = self.now;
         for session in sessions {
             let Some(&id) = self.sessions.get(session) else { continue };
+            // `with` changes the connection, and then continues with its waiting requests.
             self.with(id, |_, connection| {
                 // The connection of an ended session is closed when the replica reports that change.
                 if let Some(live) = connection.session.as_mut().filter(|_| !ended.contains(session)) {
@@ -134,7 +145,8 @@ impl Gateway {
         }
     }
 
-    /// Calls the cluster for a connection.
+    /// Sends a write to the cluster for a connection. The call remembers the last request that had arrived by then,
+    /// because its response also helps to prove that the gateway's copy of the tree is new enough for such requests.
     pub(super) fn call_for(&mut self, id: ConnectionId, operation: TreeOperation, timeout: Duration) {
         self.call(
             CallReason::Connection(id, self.freshness.last()),

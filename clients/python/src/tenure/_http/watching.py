@@ -77,6 +77,7 @@ class Poller:
         """
         while True:
             view = (yield from self.poll(f"{path}?after={known['revision']}")).json()
+            # `more` is true if the list has further pages.
             expected = known[field][: len(view[field])] if view.get("more") else known[field]
             if view["revision"] != known["revision"] or view[field] != expected:
                 return view
@@ -114,13 +115,20 @@ Batches = Steps[Union[T, Batch[T]]]
 
 
 class _Step(Generic[T]):
-    """One step of a watch. It runs in its own thread, where no signal handler can interrupt the generator."""
+    """One step of a watch. It runs in its own thread, where no signal handler can interrupt the generator.
+
+    Its ``outcome`` is a queue of values, which the watch takes one by one. When the queue is empty, or if it was empty
+    from the start, the watch begins the next step. An interrupted wait leaves the step in place, so no value is lost.
+    """
 
     def __init__(self, steps: Batches[T]) -> None:
         self._steps = steps
+        #: Taken by the thread that runs the step, and never released. So a second thread does not run it again.
         self._begun = threading.Lock()
         #: The values that have not been taken, or ``None`` at the end of the watch.
         self.outcome: Future[deque[T] | None] = OwnFuture()
+        # A running future cannot be cancelled, so a cancelled `await` leaves the outcome intact. After a fork, an
+        # unfinished `OwnFuture` fails in the child, which lacks the thread that would complete it.
         self.outcome.set_running_or_notify_cancel()
 
     def start(self) -> None:
@@ -144,9 +152,11 @@ class _Step(Generic[T]):
                 self.outcome.set_result(values)
 
     def _values(self) -> deque[T] | None:
-        """Advance the generator once, and return its values: none for ``PENDING``, and ``None`` at its end."""
-        for step in self._steps:
-            return step.values if isinstance(step, Batch) else deque(() if isinstance(step, Pending) else (step,))
+        """Advance the generator once, and return its values: an empty queue for ``PENDING``, or ``None`` at its end."""
+        for step in self._steps:  # This takes only the next step.
+            if isinstance(step, Batch):
+                return step.values
+            return deque(() if isinstance(step, Pending) else (step,))
         return None
 
 
@@ -159,6 +169,7 @@ class Watch(Iterator[T]):
     def __init__(self, steps: Batches[T]) -> None:
         self._steps = steps
         self._step: _Step[T] = _Step(steps)
+        #: Lets one thread at a time wait for a value. A forked child gets a lock of its own.
         self._reading = PerProcess(threading.RLock)
         self._is_closed = False
 

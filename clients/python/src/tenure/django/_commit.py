@@ -21,6 +21,9 @@ from ._settings import configured
 def on_commit(submit: Callable[[], object], new: Mapping[str, Any], using: str = DEFAULT_DB_ALIAS) -> None:
     """Submit a described task at the commit. Unlike ``transaction.on_commit``, this opens no connection."""
     connection = connections[using]
+    # There are three cases. The usual one is an `atomic` block whose tasks go to a cluster. Django's own callback is
+    # used if tasks run without a cluster (`is_immediate`), and in a manual transaction. Without a transaction, there is
+    # nothing to wait for.
     if connection.in_atomic_block and not configured().is_immediate:
         Commit.of(connection).add(connection, submit, new)
     elif connection.in_atomic_block or (connection.connection is not None and not connection.autocommit):
@@ -34,6 +37,9 @@ class Commit:
 
     Django drops all callbacks after one that raises an error. So the first error is held back until the last submission
     has been tried.
+
+    It is not known in advance which submission is the last. So each one is followed by a numbered call of this object,
+    and only the call with the highest number raises the error.
     """
 
     def __init__(self) -> None:
@@ -44,6 +50,7 @@ class Commit:
     def of(cls, connection: Any) -> Commit:
         """Return the instance for the open transaction."""
         # `add` registers the instance itself as a callback, so it can be found among the callbacks of the transaction.
+        # It is wrapped in a `partial`, whose attribute `func` holds it.
         functions = (getattr(callback, "func", None) for _, callback, _ in reversed(connection.run_on_commit))
         return next((function for function in functions if isinstance(function, cls)), cls())
 
@@ -62,7 +69,7 @@ class Commit:
             raise errors[0]
 
     def _submit(self, submit: Callable[[], object], new: Mapping[str, Any]) -> None:
-        # The last submission has waited in vain for the cluster, and each further one would wait just as long.
+        # If an earlier submission has waited in vain for the cluster, each further one would wait just as long.
         if self._errors and isinstance(self._errors[-1], Unavailable):
             _log_loss(new, "was not", self._errors[-1])
             return

@@ -36,17 +36,27 @@ if TYPE_CHECKING:
 
 
 def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
-    """Return the pause that replaces an error of a step or of the function itself, and log the traceback."""
+    """Return the pause that replaces an error of a step or of the function itself, and log the traceback.
+
+    Returns ``None`` if the error does not pause the task.
+    """
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
+
+    # An unreadable checkpoint pauses a task that may run again (it is not at-most-once), or that has steps to protect.
     unreadable = next((it for it in members_of(error) if isinstance(it, _UnreadableCheckpoint)), None)
     if unreadable and (state_of(attempt).assignment.may_repeat or state_of(attempt).pauses_at_mistakes):
         remedy = f"deploy code that reads it, or start over with `tenure task resume {attempt.task} --restart`"
         return Suspended("", f"{unreadable}; {remedy}")
-    if not (is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes) and not _is_in_pause_on(attempt, error):
+
+    # `is_slip` is also true for a `Mistake`.
+    is_pausing_flaw = is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes
+    if not (is_pausing_flaw or _is_in_pause_on(attempt, error)):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
-    # `step` names a step whose code has run, but whose outcome could not be stored. Otherwise it is empty.
+
+    # Tell the operator how to continue. `step` names a step whose code has run, but whose outcome could not be stored,
+    # and is otherwise empty. With such a step, the task stays paused until an operator resumes it (`needs_resume`).
     step = error.unstored if isinstance(error, Mistake) else ""
     resume = f"tenure task resume {attempt.task}"
     if isinstance(error, Mistake) and error.is_out_of_steps:

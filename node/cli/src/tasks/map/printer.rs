@@ -1,9 +1,11 @@
 //! The delivery of ended lines: to stdout, as JSON, or into the directory of `--results`.
 //!
 //! `tenure map` runs one task for each *line* of its input, and a line has *ended* when its task has finished. The
-//! task's result (`report`) has a small output in full. Of a large output it has only the end, and the whole output is
-//! in a file on a node. A *cut* says how much of an output is missing. An ended line can have two kinds of problem:
-//! `failure` says why its task has failed, and `lack` says why its output cannot be delivered whole.
+//! task's result, in the field `output.report`, contains a small output in full. Of a large output it contains only the
+//! end, and the whole output is in a file on a node. A *cut* says how much of an output is missing.
+//!
+//! An ended line can have two kinds of problem: `failure` says why its task has failed, and `lack` says why its output
+//! cannot be delivered whole. A line that could not be submitted has no task, so its task id is empty.
 //!
 //! A line takes three steps. [`LinePrinter::fetch`] runs for many lines concurrently. [`LinePrinter::print`] and
 //! [`LinePrinter::report`] follow in the order of the lines. If the output turns out to be missing, a caller can begin
@@ -65,7 +67,8 @@ impl LinePrinter {
     pub(super) async fn fetch(&self, ended: &mut EndedLine) -> Result<(), OutputError> {
         let _fetch_permit = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
         let (line, is_done) = (ended.task.line.number, ended.failure.is_none());
-        // The *returned* files are those that the command has produced for the current directory.
+
+        // Fetch the *returned* files, which the command has produced for the current directory.
         if let Err(error) = self.outputs.fetch_returned(&ended.output, line).await {
             if let Some(folder) = &self.folder {
                 // Files that an earlier run has saved for this line must not be reported as another job's.
@@ -73,7 +76,10 @@ impl LinePrinter {
             }
             return Err(error);
         }
+        // They have arrived, so they do not count as files to fetch any more.
         ended.output.forget_returned_files();
+
+        // With `--results`, save the output there. A JSON line shows it, too, so small files are read back.
         if let Some(folder) = &self.folder {
             folder.save(&self.outputs, (line, &ended.task.line.text), is_done, &ended.output).await?;
             if self.output.is_json() {
@@ -81,10 +87,13 @@ impl LinePrinter {
             }
             return Ok(());
         }
+
+        // Otherwise load small output files now. `print` copies large ones from their node to stdout.
         if self.is_streaming() || self.output.is_json() {
             self.outputs.load(&mut ended.output).await?;
         }
-        // This fails if the worker has dropped the beginning of stdout.
+        // Where the output is not streamed, check here that it is whole: the worker may have kept only the end of
+        // stdout, or stdout may be too large to be loaded for JSON.
         if !self.is_streaming() {
             ended.output.check_whole()?;
         }
@@ -140,6 +149,8 @@ impl LinePrinter {
         // All lines have the same working directory. If a node cannot use it, one message about that is enough.
         let is_repeated = ended.lacks_directory && counts.lacks_directory;
         counts.add(ended, cut.is_some());
+
+        // Warn of a cut output, repeat any warning of the worker, and report a missing output and a failure.
         if let Some(cut) = cut {
             cut::warn(&format!("line {} ({id})", line.number), cut, output);
         }
@@ -217,6 +228,7 @@ impl<'a> JsonLine<'a> {
     }
 }
 
+/// Returns the first 60 characters of an input line for a message, with `?` in place of control characters.
 fn shortened(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let short: String = text.chars().take(60).map(|char| if char.is_control() { '?' } else { char }).collect();

@@ -1,15 +1,19 @@
 //! The life of one instance of a singleton on the node that holds its grant.
 //!
-//! The *host* is the state machine `ActorHost` on this node. It fetches the singleton's messages from the log in
-//! batches, and orders the start and the stop. `HostInput::Capacity` tells it how many messages the next batch may
-//! have.
+//! Suppose that three nodes offer to run the singleton `scheduler`. They form a replicated set, and the cluster grants
+//! the singleton to one of them. That node starts the application's ractor actor, which is the *instance*, and passes
+//! it the messages that were sent to the singleton. When the grant is revoked, the instance must end before another
+//! node can start the next one.
 //!
-//! The nodes that offer to run the singleton form a replicated set. `member` is this node's session in that set, and
-//! `member.tell` sends an input to the host. `ShardAction::Drain` gives up the grant and leaves the set. It is
-//! unrelated to ractor's `drain`, which stops an actor after it has emptied its mailbox.
+//! The decisions are made by the *host*, the state machine `ActorHost` on this node. It orders the start and the stop,
+//! and fetches the messages from the log in batches. This file carries out these orders:
 //!
-//! `SingletonCandidate` receives the host's orders. For each grant it spawns `run_instance`, which calls `start`, then
-//! `SingletonInstance::serve` until the actor ends, and finally reports the end to the host.
+//! 1. `SingletonCandidate` receives them, and spawns `run_instance` for each grant.
+//! 2. `run_instance` calls `start`, then `SingletonInstance::serve` until the actor ends, and finally reports the end.
+//!
+//! `member` is this node's session in the set. `member.tell` sends an input to the host. The methods `watch_start` and
+//! `watch_handlers` await a future, and report a problem to the cluster while it takes too long. `life` is the state
+//! that the actor's callbacks share with this file: whether the actor has started, is ending, or has failed.
 //!
 //! # Invariants
 //!
@@ -52,6 +56,7 @@ pub fn hosted<A: Actor>(
 
 /// A node's offer to run a singleton. It starts an instance when the node is granted the singleton.
 struct SingletonCandidate<A: Actor> {
+    /// The application's closure that creates the actor and its arguments.
     make: Make<A>,
     member: HostSession,
     /// The channel to the instance, which carries one batch at a time. The instance stops when this is dropped.
@@ -60,7 +65,7 @@ struct SingletonCandidate<A: Actor> {
     ended: Option<CancellationToken>,
 }
 
-/// A running actor. It is killed when this is dropped.
+/// A running actor. It is killed, with all its descendants, when this is dropped.
 struct SingletonInstance<M> {
     actor: ActorRef<M>,
     member: HostSession,
@@ -83,6 +88,7 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
     }
 
     fn stop(&mut self, _: Fence) {
+        // Closing the channel ends the loop in `serve`, which then stops the actor.
         self.batches = None;
     }
 
@@ -101,12 +107,16 @@ async fn run_instance<A: Actor>(
     batches: mpsc::UnboundedReceiver<MessageBatch>,
     end_signal: DropGuard,
 ) -> Result<(), Error> {
-    // The argument `false` means that no claim has ended, so only the session is checked.
+    // Start the actor, unless the session may have expired. The argument `false` says that no claim has ended, so only
+    // the session is checked.
     member.session.check_validity(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
     let (mut instance, mut task) =
         member.watch_start(fence, Box::pin(start(make, fence, &member))).await.map_err(Error::Invalid)?;
+
+    // Serve messages until the actor ends. The watchdog never returns, but may kill the actor.
     let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), fence, &member);
-    // Yields false if the actor's task ends before `serve` has stopped the actor.
+    // Yields false if the actor's task ends before `serve` has stopped the actor. `after_start` runs `serve`, and
+    // meanwhile clears any problem that was reported about the start.
     let serve = async {
         tokio::select! {
             _ = &mut task => false,
@@ -117,30 +127,36 @@ async fn run_instance<A: Actor>(
         has_stopped_as_ordered = serve => has_stopped_as_ordered,
         never = watchdog => match never {},
     };
+
+    // The actor has ended. `Ending` makes the host leave further messages in the log for the next instance. The last
+    // replies get a moment to arrive.
     drop(end_signal);
     member.tell(HostInput::Ending(fence));
     let _ = tokio::time::timeout(LAST_REPLIES_TIMEOUT, std::mem::take(&mut instance.replies).join_all()).await;
     if !has_stopped_as_ordered {
         tracing::warn!(%fence, "{} has stopped on its own, and is being restarted", member.kind);
+        // Give up the grant and leave the set. This is unrelated to ractor's `drain`.
         member.change(ShardAction::Drain).await?;
     }
     member.tell(HostInput::Stopped(fence));
     Ok(())
 }
 
-/// Kills an actor whose `post_stop` hangs, or whose handler holds up a newer version, because no other instance can start
-/// meanwhile. During a shutdown, the node's time limit for the shutdown applies instead.
+/// Kills an actor that keeps the next instance from starting, in two cases: its `post_stop` hangs, or its handler keeps
+/// running while a node with a newer version of the singleton waits for the grant. Both get `STOP_TIMEOUT`. During a
+/// shutdown, the node's time limit for the shutdown applies instead.
 async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<ActorLifecycle>, fence: Fence, member: &HostSession) -> ! {
-    let step = tokio::select! {
+    let overdue_action = tokio::select! {
         biased;
         () = life.ending.notified() => {
             tokio::time::sleep(STOP_TIMEOUT).await;
             "finished `post_stop`"
         }
+        // This call includes the wait for `STOP_TIMEOUT`.
         () = member.holds_up_newer_version(fence) => "made way for a newer version",
     };
     if !member.signals.leaving.is_cancelled() {
-        tracing::warn!("{} has not {step} within {STOP_TIMEOUT:?}, and is killed", member.kind);
+        tracing::warn!("{} has not {overdue_action} within {STOP_TIMEOUT:?}, and is killed", member.kind);
         family::kill(&actor);
     }
     std::future::pending().await
@@ -153,6 +169,7 @@ async fn start<A: Actor>(
     member: &HostSession,
 ) -> Result<(SingletonInstance<A::Msg>, JoinHandle<()>), String> {
     let (cx, life) = (ActorCx::new(member, member.kind.name.clone(), fence), Arc::<ActorLifecycle>::default());
+    // `guarded` is the application's actor in a wrapper, which records in `life` what happens in its callbacks.
     let (guarded, arguments) = guarded::make(&make, member, cx, life.clone())?;
     if let Ok((actor, mut task)) = Actor::spawn(None, guarded, arguments).await {
         let instance = SingletonInstance { actor, member: member.clone(), life: life.clone(), replies: JoinSet::new() };
@@ -163,6 +180,7 @@ async fn start<A: Actor>(
         };
         if has_started {
             tracing::info!(%fence, "{} runs on this node", member.kind);
+            // The first batch has one message, because the speed of the actor is not known yet.
             member.tell(HostInput::Capacity(1));
             member.tell(HostInput::Started(fence));
             return Ok((instance, task));
@@ -178,6 +196,7 @@ impl<M: Message> SingletonInstance<M> {
             let began = Instant::now();
             messages.iter().for_each(|message| self.pass(fence, message));
             self.member.watch_handlers(self.await_empty_mailbox()).await;
+            // Ask for the next batch, unless the actor has begun to stop on its own.
             if self.actor.get_status() < ActorStatus::Draining {
                 let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
                 // Sizes the next batch so that it takes about `BATCH_TIME` at the speed of this one.
@@ -186,9 +205,12 @@ impl<M: Message> SingletonInstance<M> {
                 // state.
                 self.member.tell(HostInput::Ran { fence, stamp, turns: None });
             }
+            // Forget the tokio tasks whose replies have been passed on.
             while self.replies.try_join_next().is_some() {}
         }
-        // ractor's `drain` is only the fallback, because a draining actor fails when it sends itself a message.
+
+        // Stop the actor once its mailbox is empty. ractor's `drain` does the same, but is only the fallback, because a
+        // draining actor fails when it sends itself a message.
         if self.member.watch_handlers(self.await_empty_mailbox()).await {
             self.actor.stop(None);
         } else {
@@ -207,7 +229,8 @@ impl<M: Message> SingletonInstance<M> {
         }
     }
 
-    /// Puts a message into the actor's own mailbox.
+    /// Decodes a message from the log, and puts it into the actor's ractor mailbox. For a call, a tokio task then gives
+    /// the host the reply, or the reason why there is none.
     fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call, .. }: &ActorMessage) {
         let (port, reply) = oneshot::channel::<Vec<u8>>();
         let passed = envelope::open(body, self.member.version, is_call.then(|| port.into()))

@@ -6,7 +6,8 @@ the test, and would catch any error that an operation raises. So a trace functio
 exception at the top of the loop, outside of its ``try``.
 
 The *ending* of an attempt is the suspension or error that ends it. Each operation that the function begins after the
-ending is *refused*: it raises that exception again.
+ending is *refused*: it raises that exception again. ``StoppingWorkflow._end`` counts these refusals. After too many,
+``_break_loop`` installs ``_trace``, which waits for the loop's next iteration.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ class StoppingWorkflow(Workflow):
     _refusals = 0
 
     def _end(self, error: BaseException) -> None:
+        """Count a refusal. The base class calls this with each error that leaves an operation."""
+        # `stop_at` is set once the attempt has an ending. It is the time at which a worker would stop the function.
         if (stop_at := self._state.ending.stop_at) is not None:
             self._refusals += 1
             if self._refusals > REFUSALS_MAX or stop_at <= now():
@@ -45,9 +48,11 @@ class StoppingWorkflow(Workflow):
         # In an event loop, restore the thread's trace function when the current asyncio task ends.
         if previous_trace is not _trace_nothing and asyncio._get_running_loop() and (task := asyncio.current_task()):
             task.add_done_callback(lambda _: sys.settrace(previous_trace))
+        # The trace functions of these frames are called only if the thread has a trace function, too.
         sys.settrace(_trace_nothing)
 
     def _trace(self, refused_at: int, frame: FrameType, event: str, _: object) -> Any:
+        """Raise the ending if the frame has begun another iteration of a loop. Otherwise keep tracing the frame."""
         # An instruction before `refused_at`, where the frame was at the refusal, means that a loop has jumped back.
         if event == "line" and frame.f_lasti < refused_at:
             self.operations.raise_if_ending()
@@ -68,6 +73,7 @@ def keeping_trace() -> Iterator[None]:
 def _frames_of_function() -> Iterator[FrameType]:
     """Yield the application's frames on the stack, outwards as far as the task's function or the event loop."""
     frame = inspect.currentframe()
+    # `LocalTask._enter` is the method that has called the task's function.
     while frame and frame.f_code is not LocalTask._enter.__code__:
         package = frame.f_globals.get("__name__", "").partition(".")[0]
         if package in ("asyncio", "concurrent"):

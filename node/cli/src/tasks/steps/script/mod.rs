@@ -6,12 +6,16 @@
 //! The step's *effects* are changes to keys and counters, which the command writes into the file that `TENURE_EFFECTS`
 //! names. `StepFiles` manages that file, and `AttemptScope` identifies the attempt from the script's environment.
 //!
+//! To *blame* a step is to tell the cluster that the script is at this step, so that a replay runs it again if the
+//! attempt fails there. Suppose that `--keep-failure` has stored a failure of `test`, and the script then calls the
+//! step `notify`. The blame of `notify` shows that the script has handled that failure. A replay therefore keeps the
+//! failure, and takes the same branch.
+//!
 //! # Invariants
 //!
 //! * The command does not run if its step is stored, or if its undo command could not be recorded.
 //! * A command that was told to stop stores nothing. Neither does one that fails, except with `--keep-failure`.
-//! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs. That
-//!   shows that the script has handled the failure, so a replay keeps it and takes the same branch.
+//! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs.
 //! * A command that has succeeded is stored, even if the reader of stdout has closed it. If the cluster cannot keep its
 //!   stdout or its effects, the step is stored as failed. So it does not run again, and no attempt continues with a
 //!   part of its value.
@@ -76,7 +80,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     // line of a clap error does not say what is wrong.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let (scope, output) = (AttemptScope::read(|name| std::env::var(name).ok())?, &frame.output);
-    // The claim returns `None` if this attempt has already used the name.
+    // Reserve the step's name. The claim returns `None` if this attempt has already used it. The name becomes free
+    // again when this process exits, unless `files.finish()` keeps it for the rest of the attempt.
     let claimed = StepFiles::claim(&args.name)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
     let files = claimed.ok_or_else(|| script_step::used_twice(&args.name))?;
@@ -104,9 +109,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
 
     // The command and its undo command get this key in `TENURE_STEP_KEY`.
     let key = scope.key(&args.name);
-    // The command may be interrupted after its side effect, and the script may be in a branch that it takes only
-    // because of a stored failure. So the cluster must learn that this step was reached: from its undo command, or else
-    // from `blame`, which names the step that a replay must run again if the attempt fails.
+    // Tell the cluster that this step was reached, because the command may be interrupted after its side effect.
+    // Recording the undo command does that, and a step without one is blamed.
     if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
     } else {
@@ -165,10 +169,13 @@ impl Args {
         }
         let why = format!("step `{}` has failed permanently: {}", step.name, step.error.as_deref().unwrap_or_default());
         if !self.keeps_failure() {
+            // The script will probably fail with this error, and a replay must then run this step again.
             record.blame().await?;
             return Err(Diagnostic::new(Code::TaskFailed, why)
                 .hint("later attempts do not run this step again; to run it again, replay the task"));
         }
+        // With `--keep-failure`, the script gets the command's stored exit code. A step that has failed for another
+        // reason, such as too much stdout, has no such code.
         let Some(failure) = CommandFailure::of(step) else { return Err(Diagnostic::new(Code::TaskFailed, why)) };
         let loss = if failure.stdout().is_none() { "; its stdout is too long to keep" } else { "" };
         output.note(why + loss);
@@ -182,6 +189,8 @@ impl Args {
         if let Some((label, _)) = self.undo_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--undo-needs has two values for `{label}`")));
         }
+        // The undo task inherits the settings with which this step's task was submitted. `folder(None)` is the current
+        // directory.
         let mut declared = record.declared().await.map_err(script_step::unrecorded)?;
         if !needs.is_empty() {
             declared.needs = needs;
