@@ -108,6 +108,7 @@ impl Remote {
         let mut why = "this client has no link to a node".to_owned();
         let Some(output) = self.parts.outbound.links().output() else { return StoredAnswer::Unavailable(why) };
         let mut peers = self.peers();
+        // `false` sorts first, so this moves the holder to the front.
         peers.order_by_key(|(node, _)| *node != holder);
         for peer in peers {
             match output.ask_stored(peer, holder, question).await {
@@ -169,6 +170,9 @@ async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError
         tls,
         insecure: settings.insecure,
     };
+
+    // Open the links: in memory for a test cluster, and otherwise over TCP. `inbox` receives their messages, and
+    // `fatal` is raised if a Tokio task that the client depends on panics.
     let (links, inbox, fatal): (Arc<dyn Links>, _, _) = match settings.hub {
         Some(hub) => {
             let (links, inbox) = hub.join(config.identity, None);
@@ -181,15 +185,22 @@ async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError
             (links, inbox, fatal)
         }
     };
+
+    // Start the client actor under its supervisor. This process has no replica of its own to read from.
     let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
     let supervisor = Supervisor::start("remote", node, fatal.clone()).await;
-    let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
+    let machine =
+        client::Client::new(client_config(node, /* local_replica */ false, settings.profile, clock::now()));
     let client = ClientHandle::spawn(MachineDriver::new(machine, outbound.clone())?, supervisor.get_cell()).await;
+
+    // Deliver incoming messages to the client, which is the only local actor. If a node refuses the link,
+    // `inbound::run` puts the reason into `refusal`.
     let refusal = watch::Sender::new(None);
     outbound.connect(LocalActors { election: None, master: None, worker: None, client: client.mailbox.clone() });
     let inbound = inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone()));
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
     NamedAddresses::start(Arc::clone(&links), settings.nodes);
+
     // After a fatal error only the client actor stops, because the process belongs to the application. The client's
     // calls then fail instead of waiting. It also stops renewing sessions, because it could not receive the responses.
     let parent = supervisor.clone();
@@ -198,6 +209,7 @@ async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError
 }
 
 async fn end(inside: RemoteThreadParts) {
+    // Tell the supervisor first that this is a shutdown, so that it does not report the end of its child as a failure.
     let _ = inside.supervisor.cast(ShutdownFlag);
     inside.links.shutdown().await;
     let _ = inside.supervisor.stop_and_wait(None, Some(Duration::from_secs(2))).await;

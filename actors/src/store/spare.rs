@@ -21,9 +21,12 @@
 //! 3. If a write of the log finds the disk full nevertheless, the same files are evicted, and the write is repeated.
 //!    This covers a disk that fills suddenly, and a file system quota, which the number of free bytes does not show.
 //!
-//! Each running command has a directory of its own. It contains two *reports*, the files into which the command writes
-//! its effects and its progress. A command may keep other files there, such as the draft of a report. These directories
-//! are trimmed before any file is evicted.
+//! # The files of running commands
+//!
+//! A running command can fill the disk, too, for example by appending to its progress file in an endless loop. Each
+//! command has a directory of its own with two *reports*, the files into which it writes its effects and its progress.
+//! It may keep other files there, such as the draft of a report. These files cannot be evicted while the command runs,
+//! so `trim_reports` frees their space in place. That happens before any file is evicted.
 //!
 //! # Invariants
 //!
@@ -70,6 +73,7 @@ impl DiskShortage {
         let needed = (log_size(data) + margin(size)).min(reserve_max) + adding;
         Self {
             bytes: if size == 0 { 0 } else { needed.saturating_sub(free) },
+            // `f_files` is the number of all inodes, and `f_favail` the number of free ones.
             files: MARGIN_FILES.min(disk.f_files / 4).saturating_sub(disk.f_favail),
         }
     }
@@ -80,10 +84,12 @@ impl DiskShortage {
         self != Self::default()
     }
 
-    /// Removes files up to this worth until nothing is missing. Returns true if that has succeeded.
+    /// Removes files up to this worth, the least valuable first, until nothing is missing. Returns true if that has
+    /// succeeded.
     pub(crate) fn resolve(mut self, data: &Path, up_to: Worth) -> bool {
         for worth in up_to.evictable_up_to() {
-            // No write has failed yet, so `Urgency::Short` keeps the newest segments of the task history.
+            // `evict` subtracts what it frees from this shortage, and does nothing once nothing is missing. No write
+            // has failed yet, so `Urgency::Short` keeps the newest files of the task history.
             worth.evict(data, &mut self, Urgency::Short);
         }
         !self.exists()
@@ -157,6 +163,7 @@ pub fn trim_reports(data: &Path) {
         let mut others = files_below(&directory);
         others.retain(|(path, _)| !report_files.contains(path));
         if others.iter().map(|(_, space)| space).sum::<u64>() > DRAFTS_MAX {
+            // Without this marker, the attempt fails, because the command may have read an emptied file.
             let _ = fs::remove_file(directory.join(INTACT));
             for (path, _) in others {
                 // The file is emptied and not removed, because a writer could keep filling a removed file.
@@ -214,6 +221,8 @@ pub(super) fn retry_after_eviction(data: &Path, write: impl Fn() -> io::Result<(
             result => return result,
         };
         trim_reports(data);
+        // `any` stops at the lowest worth that still has files, so the write is tried again before more valuable files
+        // are touched. With `Urgency::Full`, even the newest files of the task history may be evicted.
         let has_removed = Worth::History.evictable_up_to().any(|worth| {
             // Spare outputs and task logs are worth little, so `MARGIN` bytes of them are evicted in one step. More
             // valuable files are evicted in growing steps, because the write may need only a little.

@@ -3,12 +3,24 @@
 //! Each step first handles expired deadlines, then the input, and then updates the offer and sends the messages that
 //! are due. The module `worker` describes the protocol with the master.
 //!
-//! The worker sends its offer to the master in a `Hello`, and the master welcomes it with a session. The worker then
-//! *holds* each attempt that it starts, until the log has *judged* (recorded or rejected) the result, or until the
-//! attempt is cancelled or loses its session. After that, the attempt is *gone*.
+//! The worker sends its offer to the master in a `Hello`, and the master welcomes it with a session, which the worker
+//! keeps alive with `Renew`. The master then dispatches attempts, each identified by the fencing token (`fence`) of its
+//! grant. The worker *holds* each attempt that it starts, until the log has *judged* (recorded or rejected) the result,
+//! or until the attempt is cancelled or loses its session. After that, the attempt is *gone*. If the worker cannot run
+//! an attempt, it *hands it back*, so that the master can place the task again.
 //!
-//! A worker shuts down in one of two ways. After `Input::Drain`, it lets its attempts finish. After `Input::Stop`, it
-//! also asks their handlers to return early. In both cases, it leaves with a `Goodbye`.
+//! Three situations complicate this:
+//!
+//! * **The master is unreachable.** The session then ends by the worker's own clock, and the handlers are stopped,
+//!   because their tasks may soon run elsewhere. But a task can ask to survive an outage for some time. While such
+//!   *survivors* run, the session is only *lapsed*, and a welcome for the same session revives it.
+//! * **A handler waits for its child tasks.** Such a *waiting parent* lends its slot, so that the children can run even
+//!   if all slots are taken by parents. A child is one level *deeper* than its parent.
+//! * **The node shuts down.** After `Input::Drain`, the worker lets its attempts finish. After `Input::Stop`, it also
+//!   asks their handlers to return early. In both cases, it leaves with a `Goodbye`.
+//!
+//! The same state machine also represents an external worker (`is_outside`), whose attempts run in a *program* that
+//! fetches them over HTTP.
 //!
 //! `step` is the entry point. It calls `on_time`, then the `on_*` method for the input, and finally
 //! `send_due_messages`. An attempt begins in `on_dispatch`, returns in `on_finished`, and is forgotten when the master
@@ -20,8 +32,7 @@
 //! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
 //!   their fences. So a grant with a lower fence that is not held was lost on the way or has ended here (F11 in
 //!   `docs/internals/rules.md`).
-//! * An attempt that is gone never runs again. If it is dispatched again, the worker *hands it back*: it returns the
-//!   grant to the master.
+//! * An attempt that is gone never runs again. If it is dispatched again, the worker hands it back.
 //! * After `Input::Stop`, the worker holds each attempt until its handler has returned, so that no other node starts it
 //!   earlier. `Goodbye` waits for the handlers, but only for a limited time.
 //! * A session is renewed only with the master that welcomed the worker in the current epoch and on the current link.
@@ -95,8 +106,8 @@ pub struct Worker {
     run_state: RunState,
     /// True if the program of an external worker is ending. Its session stays until it leaves.
     is_closed: bool,
-    /// The slots and task types of programs outside of this node, which the node offers beside its own. `None` if there
-    /// never were any.
+    /// Only in cluster version 3, where external workers have no sessions: their slots and task types, which the node
+    /// offers beside its own. `None` if there never were any.
     shares: Option<Vec<Share>>,
     /// The kinds that this node cannot run at present.
     withheld: Vec<String>,
@@ -105,8 +116,8 @@ pub struct Worker {
     most_lent: u32,
     /// The limits on the use of the lent slots, for each nesting depth of tasks.
     nesting: Option<Nesting>,
-    /// The capacity for resource holders, which are tasks that keep memory or devices
-    /// while they wait for other tasks. `None` unless such a task waits here.
+    /// The capacity for resource holders, which are tasks that keep memory or devices while they wait for other tasks.
+    /// `None` unless such a task waits here.
     keeper_room: Option<KeeperRoom>,
     /// Decides how many attempts the master may send beyond the slots.
     pub(super) prefetch: Prefetch,
@@ -190,6 +201,7 @@ impl Worker {
             Input::Withhold(kinds) => self.withhold(now, kinds),
             Input::Lost { fence, may_have_started } => self.on_lost(now, fence, may_have_started, effects),
             Input::Lend { fence, loan } => self.attempts.lend(fence, loan),
+            // These inputs concern the code around this state machine, and change nothing here.
             Input::Began { .. } | Input::Outside(..) | Input::Unsent { .. } | Input::Writable => {}
         }
         // Update the offer: the slots that waiting handlers lend, the resources that they and the handlers of earlier
@@ -211,12 +223,12 @@ impl Worker {
         } else {
             Nanos::NEVER
         };
-        let end = self.session.map_or(Nanos::NEVER, |session| session.end);
-        let stop = self.attempts.next_deadline();
+        let session_end = self.session.map_or(Nanos::NEVER, |session| session.end);
+        let attempt_timeout = self.attempts.next_deadline();
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
-        let outage = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
-        let offer = self.attempts.loans.next_deadline().min(self.prefetch.next_deadline());
-        request.min(end).min(stop).min(goodbye).min(outage).min(offer)
+        let survival_end = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
+        let offer_change = self.attempts.loans.next_deadline().min(self.prefetch.next_deadline());
+        request.min(session_end).min(attempt_timeout).min(goodbye).min(survival_end).min(offer_change)
     }
 
     /// Returns true if the worker has left the cluster. Before that, its attempts have ended and their results were
@@ -248,11 +260,13 @@ impl Worker {
                 .push(Event::Warning("the session of this worker has expired, by the clock of this node".into()));
             self.lapse(now, effects);
         }
+        // Stop the attempts whose time to survive the outage has run out. For an ordinary attempt, that time is zero.
         if self.lapsed.is_some() {
             let given_up: Vec<Fence> =
                 self.survivors().filter(|&(_, until)| until <= now).map(|(fence, _)| fence).collect();
             self.abort(&given_up, AbortCause::SessionLost, effects);
         }
+        // Tell the handlers that have exceeded their time limit to return.
         if self.attempts.next_deadline() <= now {
             for fence in self.attempts.late(now) {
                 self.time_out(fence, effects);
@@ -285,6 +299,7 @@ impl Worker {
         })
     }
 
+    /// Gives up the session and all its attempts, and schedules a `Hello` that asks for a new one.
     fn lose_session(&mut self, now: Nanos, effects: &mut Effects) {
         (self.session, self.lapsed) = (None, None);
         self.is_welcome = false;
@@ -338,8 +353,9 @@ impl Worker {
             ToWorker::Here { .. } => self.schedule_hello(now),
             // A response to an earlier process of this node. It came too late and arrived on the link of this process.
             ToWorker::Welcome { incarnation, .. } if incarnation != self.config.incarnation => {}
+            // `sent` is the time at which this worker sent the request. The session's lifetime counts from then.
             ToWorker::Welcome { session, ttl, sent, .. } => {
-                // The response to a request of this process, which cannot have been sent later than now.
+                // The request cannot have been sent later than now.
                 let sent = sent.min(now);
                 self.announcement.on_answer(sent);
                 self.stretch = self.config.profile.stretch_of(ttl);
@@ -378,6 +394,8 @@ impl Worker {
         if self.run_state == RunState::Gone || offered.end <= now {
             return;
         }
+
+        // A renewal never shortens the session. If the welcome is for the lapsed session, its survivors continue.
         let is_same_session = self.session.is_some_and(|own| own.id == offered.id);
         let end = self.session.filter(|_| is_same_session).map_or(offered.end, |own| own.end.max(offered.end));
         if self.lapsed.take().is_some_and(|lapsed| lapsed.id == offered.id) {
@@ -386,6 +404,7 @@ impl Worker {
             // Attempts of an older session lost their permission to run when that session ended.
             self.abort_all(effects);
         }
+
         // Any welcome other than a routine renewal makes the worker report the attempts that it lost with an earlier
         // session. A routine renewal on the same link then shows that the master has received those reports.
         if is_same_session && self.is_welcome {
@@ -444,8 +463,8 @@ impl Worker {
         // The master may have granted it before it heard that the program for this kind has left, or that the kind is
         // withheld.
         let is_kind_withdrawn = (!has_handler && self.shares.is_some()) || self.withheld.contains(&grant.kind);
-        // A worker that is shutting down accepts only tasks that its waiting parents may need. Hooks have a special
-        // depth, which `as_parent` maps to the top level. It leaves all other depths unchanged.
+        // A worker that is shutting down accepts only tasks that are deeper than its waiting parents, which could not
+        // end otherwise. Hooks have a special depth, which `as_parent` counts as the top level.
         let is_depth_accepted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);
         let may_start = is_depth_accepted
             && self.has_room(grant.delivery, options.depth())
@@ -460,7 +479,7 @@ impl Worker {
             return self.hand_back(now, attempt, fence, never_started, effects);
         };
         if !has_handler {
-            let outcome = failure(&no_handler(&grant.kind, &self.config.offer), false);
+            let outcome = failure(&no_handler(&grant.kind, &self.config.offer), /* retry */ false);
             self.report(fence, attempt, outcome, effects);
             return;
         }
@@ -476,6 +495,7 @@ impl Worker {
         self.start(grant, options, allocation, deadline, effects);
     }
 
+    /// Returns a grant to the master. If the attempt `never_started`, even an at-most-once task may run elsewhere.
     fn hand_back(&mut self, now: Nanos, attempt: Attempt, fence: Fence, never_started: bool, effects: &mut Effects) {
         self.send_to_master(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
         if never_started && self.prefetch.is_expected() {
@@ -526,8 +546,11 @@ impl Worker {
         // The attempt has missed its deadline, so it fails as timed out, whatever its handler has returned.
         if let Some(&Running { attempt, is_late: true, .. }) = self.attempts.running().get(&fence) {
             let has_reported_timeout = matches!(outcome, Outcome::Faulted { cause: FailureCause::TimedOut, .. });
-            let outcome =
-                if has_reported_timeout { bounded(outcome) } else { failure("it ran longer than it may", true) };
+            let outcome = if has_reported_timeout {
+                bounded(outcome)
+            } else {
+                failure("it ran longer than it may", /* retry */ true)
+            };
             return self.report(fence, attempt, outcome, effects);
         }
         // After `Input::Stop`, the attempt was held until its handler returned. The shutdown is the likely cause of a
@@ -539,7 +562,7 @@ impl Worker {
         if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.on_returned(fence) {
             self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
         }
-        // The flag is true if the handler was told to stop.
+        // Report the outcome. The flag is true if the handler was told to stop, in which case only a success counts.
         match self.attempts.reporting_attempt(fence) {
             Some((attempt, false)) => self.report(fence, attempt, bounded(outcome), effects),
             Some((attempt, true)) if matches!(outcome, Outcome::Done { .. }) => {
@@ -568,6 +591,7 @@ impl Worker {
     fn on_drain(&mut self, now: Nanos, effects: &mut Effects) {
         if self.run_state == RunState::Working {
             effects.note(format!("draining: {} attempts still run", self.running()));
+            // `top_parent` is the least depth of the waiting parents, if there are any.
             if self.attempts.loans.top_parent().is_some() {
                 effects.note("some of them wait for other tasks, so children may still start here");
             }
@@ -606,6 +630,7 @@ impl Worker {
         }
     }
 
+    /// Sends an outcome to the master, and keeps it for sending again until the log has judged it.
     fn report(&mut self, fence: Fence, attempt: Attempt, outcome: Outcome, effects: &mut Effects) {
         self.attempts.end(fence, UnjudgedResult { attempt, outcome: outcome.clone() });
         self.send_to_master(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
@@ -674,6 +699,7 @@ impl Worker {
         // Handlers that have not returned by now lose their permission to run with the session.
         self.abort_all(effects);
         if let Some(WorkerSession { id, .. }) = self.session.take() {
+            // `begun` names the attempts that may have started here, so the master knows that all others have not.
             let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.attempts.begun() };
             self.send_to_master(ToMaster::Goodbye { session: id, begun }, effects);
         }
@@ -714,7 +740,7 @@ fn bounded(mut outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Done { ref output, ref effects } => match check_result(output, effects) {
             Ok(()) => outcome,
-            Err(why) => failure(&why, false),
+            Err(why) => failure(&why, /* retry */ false),
         },
         Outcome::Failed { ref mut message, ref mut output, .. }
         | Outcome::Faulted { ref mut message, ref mut output, .. }

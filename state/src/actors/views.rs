@@ -3,8 +3,17 @@
 //! The mailboxes of durable actors are in the replicated state. A *host*, a node that holds some of the actors' shards,
 //! fetches their messages with the query `Mail`, and a caller waits for its reply with the query `Reply`.
 //!
-//! A *batch* consists of the first messages (*letters*) of one mailbox. Its *stamp* is the revision at which that
-//! mailbox became ready, and a host asks for the batches whose stamps are newer than the last one that it has seen.
+//! For example, a client sends two messages to the actor `cart/7`. The host of its shard calls `mail`, and gets one
+//! *batch*: the actor's state with both messages. When the host has reported the turns, `reply_state` finds the reply.
+//!
+//! A mailbox gets a *stamp*, the current revision, when its first messages become ready to run. For each shard, a host
+//! names the newest stamp that it has seen, and gets only newer batches.
+//!
+//! A message in a mailbox is called a *letter*. It is stored under its *place*, its sort key in the mailbox, which is
+//! usually its id. But a dead letter that is retried keeps its id and goes to the end of the mailbox. `notes` converts
+//! between the two, with `place_of` and `id_at`.
+//!
+//! An actor's `kind` is the id of the set of shards of its actor type. Singletons are handled here, too.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -48,7 +57,7 @@ impl State {
     pub fn actor_kinds(&self, range: &SetRange) -> Vec<ActorKindView> {
         let (sets, counts) = (self.rights.shards.sets(), &self.actors.counts);
         let hosted = range.entries_in(sets).map(|(kind, _)| kind);
-        // The node of a singleton that does not start is no member between its tries.
+        // If a singleton fails to start, its node leaves the set between two tries. The kind must be listed even then.
         let failing = range.entries_in(&self.actors.failed_starts).map(|(kind, _)| kind);
         let kinds: BTreeSet<_> =
             hosted.chain(failing).chain(range.entries_in(counts).map(|(kind, _)| kind)).collect_tree();
@@ -60,10 +69,13 @@ impl State {
         kinds.into_iter().take(page_len(range.limit)).map(view).collect()
     }
 
+    /// Returns the reply to a call, or says whether one can still come.
     fn reply_state(&self, actor: &ActorId, id: MessageId) -> ReplyState {
         match self.actors.replies.get(&id).filter(|reply| reply.actor == *actor).map(|reply| &reply.content) {
             Some(LetterContent::Done(result)) => ReplyState::Done(result.clone()),
+            // A singleton has taken the call. It can answer as long as it holds the grant with this fencing token.
             Some(LetterContent::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
+            // The call is still in the mailbox.
             None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
                 ReplyState::Pending
             }
@@ -76,16 +88,21 @@ impl State {
     fn mail(&self, Fetch { kind, session, after, limit, .. }: &Fetch) -> Option<Mail> {
         let holding = self.rights.shards.member(kind, *session)?.holding.clone();
         let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
-        let is_free = |key| !self.actors.holdovers.turns.contains_key(&actor(key)) || is_on(Bug::IgnoresHoldovers);
+        let has_no_holdover =
+            |key| !self.actors.holdovers.turns.contains_key(&actor(key)) || is_on(Bug::IgnoresHoldovers);
+
+        // Collect the new mailboxes of each shard. `after` has the host's newest stamp for each grant.
         let mut ready = Vec::new();
         for grant in holding.grants.iter().filter(|grant| !grant.is_revoked) {
             // `ready` in the state lists the mailboxes with letters by actor type, shard and stamp.
-            let place = |stamp| (kind.clone(), grant.shard, stamp);
+            let index_key = |stamp| (kind.clone(), grant.shard, stamp);
             let seen = after.get(&grant.fence).copied().unwrap_or_default();
-            let new = self.actors.ready.range((Excluded(place(seen)), Included(place(Revision(u64::MAX)))));
-            let new = new.filter(|&(_, key)| is_free(key));
+            let new = self.actors.ready.range((Excluded(index_key(seen)), Included(index_key(Revision(u64::MAX)))));
+            let new = new.filter(|&(_, key)| has_no_holdover(key));
             ready.extend(new.take(page_len(*limit)).map(|((.., stamp), key)| (*stamp, grant.fence, key)));
         }
+
+        // Return the oldest of them, over all shards.
         ready.sort();
         let batches = ready
             .into_iter()
@@ -116,8 +133,9 @@ impl Actors {
         let is_suspect = mailbox.takeovers.0 > 0;
         let mut letters = self.letters_of(actor).take(MAX_BATCH_MESSAGES);
         let first = letters.next();
-        // A letter that may have crashed a host, or made a whole batch fail, gets a batch of its own.
-        let is_alone = is_suspect || first.is_some_and(|(id, _)| id <= mailbox.singly_through);
+        // A letter that may have crashed a host gets a batch of its own. So does each letter up to `singly_through`,
+        // because one of these has made a whole batch fail.
+        let is_alone = is_suspect || first.is_some_and(|(place, _)| place <= mailbox.singly_through);
         let letters = first.into_iter().chain(letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none()));
         let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
             let id = self.notes.id_at(place);
@@ -134,6 +152,7 @@ impl Actors {
         }
     }
 
+    /// Returns a page of the list of actors of one kind, with one row for each actor.
     fn lines(&self, after: &ActorId, limit: u32) -> Vec<ActorLine> {
         let actors = std::iter::successors(self.next_after(after), |actor| self.next_after(actor));
         let line = |actor: &ActorId| {

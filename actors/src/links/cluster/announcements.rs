@@ -8,7 +8,13 @@
 //! size. So the filter reads the beginning of each frame and skips all announcements. From the groups of the peer's
 //! gateway, it takes the gateway's id and the kinds of message that it can read (see `gateway.rs`).
 //!
-//! A frame of ractor_cluster is its length in eight bytes, followed by a message in Protocol Buffers.
+//! A frame of ractor_cluster is its length in eight bytes, followed by a message in Protocol Buffers. The
+//! filter first reads the *head* of a frame, which is its length and just enough bytes to tell what it is. `classify`
+//! then decides whether the head and the `rest` of the frame are passed on or skipped.
+//!
+//! Three kinds of control message pass unchanged: `Ping`, `Pong` and `Ready`. `Spawn` announces actors, and `PgJoin`
+//! announces that actors have joined a group. The functions at the end parse and write only as much of Protocol Buffers
+//! as these need: a field is a key byte, a length and the content.
 //!
 //! # Invariants
 //!
@@ -42,6 +48,7 @@ enum AnnouncementStage {
         from: usize,
         rest: u64,
     },
+    /// Drops the head, and `rest` further bytes.
     Skip {
         rest: u64,
     },
@@ -64,14 +71,19 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
     fn classify(&mut self) -> AnnouncementStage {
         let (length, message) = self.head.split_first_chunk().expect("a complete head has the length");
         let rest = u64::from_be_bytes(*length) - message.len() as u64;
+
+        // Messages for actors pass, and so do the control messages that announce nothing.
         let Some(control) = field_content(CONTROL, message) else { return AnnouncementStage::Pass { from: 0, rest } };
         if [PING, PONG, READY].iter().any(|field| field_content(*field, control).is_some()) {
             return AnnouncementStage::Pass { from: 0, rest };
         }
+
+        // Of the others, only a `PgJoin` is of interest. The names of the gateway's groups say what it can read.
         let Some((group, actor)) = field_content(JOIN, control).and_then(first_member) else {
             return AnnouncementStage::Skip { rest };
         };
         self.gateway.note_group(group);
+        // The frame in which the gateway joins its own group fits into the head, so a longer frame is not that one.
         if rest > 0 || self.has_found_gateway || group != self.gateway.name.as_bytes() {
             return AnnouncementStage::Skip { rest };
         }

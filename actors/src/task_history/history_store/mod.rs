@@ -4,6 +4,10 @@
 //! file is called a *segment*. Each finished task has a *serial number*, and a *gap* is a range of these numbers whose
 //! tasks this node lacks.
 //!
+//! The history's thread calls `follow` and `add` as tasks finish, `flush` to write them, and `trim` to enforce the
+//! limits. New tasks go to the `open` segment of their series. When that is large or old enough, `rotate` moves it to
+//! the `closed` segments and begins a new one. Only whole segments are removed, oldest first.
+//!
 //! # Invariants
 //!
 //! * Ages are in cluster time, which never runs faster than real time. So a wrong date removes nothing.
@@ -39,6 +43,7 @@ pub(super) struct HistoryStore {
     /// True if the files were checked to belong to the replica's cluster (`Series::join`). That needs a replicated
     /// state, which a node without the log does not have.
     has_joined: bool,
+    /// The tasks that an operator has erased, which must not be stored.
     erased: TaskSet,
     /// The segments that may still have erased tasks, each given by its class and the serial number in its name.
     unchecked: Vec<(HistoryClass, u64)>,
@@ -80,6 +85,8 @@ impl HistoryStore {
 
     /// Adds a finished task, unless the store has already passed its serial number.
     pub(super) fn add(&mut self, task: &PastTask) {
+        // Only the series of the task's class stores it. The others advance past its serial number, so that they do not
+        // mistake it for a gap.
         for series in &mut self.series {
             series.add(task, self.now, &self.erased);
             if series.open.len >= self.segment_max {
@@ -101,6 +108,7 @@ impl HistoryStore {
 
     /// Removes the segments that are beyond the bounds.
     pub(super) fn trim(&mut self) -> io::Result<()> {
+        // Files may have been evicted for disk space, or removed by an operator. They must not count any more.
         self.series.iter_mut().for_each(Series::forget_removed);
         self.expire()?;
         while self.space() > self.bytes_max {
@@ -131,6 +139,7 @@ impl HistoryStore {
         scan
     }
 
+    /// Closes the open segments that have become old, and removes the segments whose retention has ended.
     fn expire(&mut self) -> io::Result<()> {
         let Self { now, keep_ms, .. } = *self;
         let age_ms = |time: ClusterTime| now.0.saturating_sub(time.0);

@@ -4,15 +4,24 @@
 //! waits, freezes the holder of a lock until its session has expired, resumes it, and waits until all nodes work again.
 //! The runner uses the same operations that a test can call by hand.
 //!
-//! The *victims* of a round are the nodes that its fault hits. The schedule draws them at random, but a round with an
-//! *aim* prefers the node of a *holder*, a process that holds a lock, a leadership or a shard. The *timeline* is the
-//! record of all faults.
+//! The schedule draws the *victims* of a round, the nodes that its fault hits, at random. `run` loops over the rounds,
+//! and `inject_fault` carries one out and writes it to the *timeline*, the record of all faults.
 //!
-//! `run` loops over the rounds. A round without an aim goes straight to `inject_fault`. One with an aim goes through
-//! `inject_aimed_fault`, which chooses the victim first. `Aim::OneHolder` hits one holder, and `Aim::EveryLeader`
-//! repeats the fault until it has hit each *leader*: a holder that has kept a lock, a leadership or a singleton
-//! throughout the calm. Such a grant is its *role*, and is identified by its fencing token. A *proxy* is a TCP relay of
-//! the test, which can stall, delay or reset connections.
+//! # Aimed rounds
+//!
+//! Random victims alone test little. If three nodes run a program that elects a leader, a random pause usually hits a
+//! node that only waits. So a round may have an *aim*, and `inject_aimed_fault` then replaces a victim with the node of
+//! a *holder*: a process that holds a lock, a leadership, a singleton or a shard.
+//!
+//! * `Aim::OneHolder` hits one holder.
+//! * `Aim::EveryLeader` repeats the fault until it has hit each *leader*. In this file, that is any holder that has
+//!   kept the same lock, leadership or singleton throughout the calm. It is unrelated to the leader in consensus.
+//!
+//! A holder's `role` is the fencing token of such a grant, and is `None` for a shard. So the runner reads the holders
+//! twice and compares their roles: a role that appears both times has lasted, and one that has vanished was lost or
+//! released. A holder's node may be unknown, for example because its process was killed.
+//!
+//! A *proxy* is a TCP relay of the test, which can stall, delay or reset connections.
 //!
 //! # Invariants
 //!
@@ -115,12 +124,14 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     }
     target.timeline().begin_schedule(schedule.seed);
     if let Some(message) = chaos.explain_impossible(&*target) {
-        // The list of all faults means those that are possible.
+        // Some of the requested faults are impossible in this cluster.
+        // That deserves no warning if the test has asked for all faults, which means all possible ones.
         let event = if chaos.faults == Fault::ALL { Event::Note } else { Event::Warning };
         target.timeline().record(event, &message);
     }
     target.settle().await?;
     target.wait(WARM_UP).await?;
+
     // The first rounds pause and shut down every leader. A program that starts slowly has no leader yet at that time,
     // so such a round is kept in `missed`, and repeated as soon as a holder exists.
     let mut missed: Vec<Round> = Vec::new();
@@ -135,6 +146,7 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
             inject_aimed_fault(target, missed.remove(0)).await?;
         }
     }
+
     if !missed.is_empty() {
         target.timeline().note("no holder of a lock or a leadership was seen, so the faults have hit random nodes");
     }
@@ -160,15 +172,19 @@ fn check_proxies(target: &impl Target, chaos: &Chaos) -> Result<(), Diagnostic> 
 ///
 /// A leader is a holder that has kept a lock, a leadership or a singleton throughout the calm before the round. If its
 /// node is not known, the fault tries the nodes in turn until that leader has lost its role.
+///
+/// For example, nodes 0 and 2 each lead an election, and the round pauses every leader. The loop pauses node 0, lets
+/// the cluster calm down, finds that node 2 still has its role, and pauses it, too. No original leader is left then.
 async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
     let aims_at_every_leader = round.aim == Aim::EveryLeader;
 
-    // Find the holders to hit. If some of them are leaders, only those count.
+    // Find the holders to hit, after the grants of killed processes have passed to living ones. If some of the holders
+    // are leaders, only those count.
     await_successors(target, &round).await?;
     let roles_before_calm = roles(&holders(target, &round).await);
     calm_down(target, round.calm).await?;
     let mut holders = holders(target, &round).await;
-    // The roles that have lasted throughout the calm.
+    // The roles that are in both sets have lasted throughout the calm.
     let leader_roles = &roles_before_calm & &roles(&holders);
     let has_holder = !holders.is_empty();
     let is_leader = |holder: &Holder| holder.role.is_some_and(|role| leader_roles.contains(&role));
@@ -182,7 +198,8 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         return Ok(true);
     }
 
-    // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
+    // Each iteration injects the fault once. `untried` has the nodes at which it has not aimed yet: first the victims
+    // that the schedule has drawn, and then all other nodes.
     let mut untried = [&round.victims[..], &round.others].concat();
     while let Some(&next_untried) = untried.first() {
         let hosts_holder = |node: &usize| holders.iter().any(|holder| holder.node == Some(*node));
@@ -191,9 +208,12 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         // victims that were drawn.
         if let Some(victim) = holder_node.or(aims_at_every_leader.then_some(next_untried)) {
             untried.retain(|node| *node != victim);
+            // The node swaps places with a drawn victim. If the fault kills a majority, the node survives instead,
+            // because it must then notice without help that it has lost its locks.
             round.aim_at(victim);
         }
-        // A holder whose node is not known may be on any node.
+
+        // The fault must outlast the sessions of the holders on that node, and of the holders whose node is unknown.
         let aimed_at = Vec::from_iter(holders.iter().copied().filter(|it| it.node.is_none() || it.node == holder_node));
         let extended_round = outlast_sessions(target, round.clone(), &aimed_at);
         inject_fault(target, &extended_round).await?;
@@ -211,7 +231,8 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         }
     }
 
-    // After the leaders, hit a node of another kind: one with brief locks, or one without a role.
+    // After the leaders, the opening pause also hits a node with brief locks. The other round against every leader, a
+    // shutdown, also hits a node without a role.
     if aims_at_every_leader && !leader_roles.is_empty() {
         if is_opening_pause {
             pause_brief_holder(target, round).await?;
@@ -248,14 +269,14 @@ fn outlast_sessions(target: &impl Target, mut round: Round, holders: &[Holder]) 
 /// than its session. For example, a slow election of a master delays the expiry of all sessions.
 async fn warn_if_role_is_kept(target: &impl Target, round: &Round, holders: &[Holder]) {
     let should_lose = |holder: &Holder| holder.node.is_some() && holder.ttl <= round.duration;
-    let due = roles(&Vec::from_iter(holders.iter().copied().filter(should_lose)));
+    let due_to_end = roles(&Vec::from_iter(holders.iter().copied().filter(should_lose)));
     // No session expires while the other nodes have no majority.
     let has_majority = round.others.len() > round.victims.len();
-    if due.is_empty() || !has_majority || !matches!(round.fault, Fault::Pause | Fault::Partition) {
+    if due_to_end.is_empty() || !has_majority || !matches!(round.fault, Fault::Pause | Fault::Partition) {
         return;
     }
     let message = match target.holders().await {
-        Ok(found) if roles(&found).is_disjoint(&due) => return,
+        Ok(found) if roles(&found).is_disjoint(&due_to_end) => return,
         Ok(_) => format!("a holder has kept its role throughout the fault `{round}`, so its failover was not tested"),
         Err(error) => format!("cannot tell whether the fault `{round}` has caused a failover: {error}"),
     };
@@ -278,6 +299,7 @@ async fn shut_down_follower(target: &mut impl Target, mut round: Round) -> Resul
 /// The lock may be released before a pause begins. So the holders are read while the node is frozen, and after a miss,
 /// the node continues for a moment and is frozen again. All tries are one fault in the timeline.
 async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
+    // Read the holders repeatedly. `latest` ends up with the last sample, and `seen` with all earlier ones.
     let (mut random, mut seen, mut latest) = (Random(round.seed), Vec::new(), Vec::new());
     for _ in 0..SAMPLES {
         seen.append(&mut latest);
@@ -285,22 +307,26 @@ async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Resul
         let Ok(sample) = target.holders().await else { return Ok(false) };
         latest = sample;
     }
-    // A lock counts as brief if the last sample does not have its fencing token.
+
+    // A lock counts as brief if the last sample does not have its fencing token. The victim is the node that was last
+    // seen with such a lock.
     let lasting = roles(&latest);
-    let brief_holder = |holder: &Holder| holder.node.filter(|_| holder.role.is_some_and(|it| !lasting.contains(&it)));
-    let Some(victim) = seen.iter().rev().filter_map(brief_holder).find(|node| round.includes(*node)) else {
+    let node_if_brief = |holder: &Holder| holder.node.filter(|_| holder.role.is_some_and(|it| !lasting.contains(&it)));
+    let Some(victim) = seen.iter().rev().filter_map(node_if_brief).find(|node| round.includes(*node)) else {
         return Ok(false);
     };
     round.aim_at(victim);
-    seen.retain(|holder| brief_holder(holder) == Some(victim));
+    seen.retain(|holder| node_if_brief(holder) == Some(victim));
     let round = outlast_sessions(target, round, &seen);
+
+    // Freeze the node again and again, until it is caught with a lock. It is frozen whenever the loop ends.
     target.timeline().begin_fault(&round);
     let mut tries = 0;
     let outcome = loop {
         tries += 1;
         target.pause(victim);
         match target.holders().await {
-            Ok(found) if found.iter().any(|holder| brief_holder(holder) == Some(victim)) => break "holds a lock",
+            Ok(found) if found.iter().any(|holder| node_if_brief(holder) == Some(victim)) => break "holds a lock",
             Ok(_) if tries < PAUSE_TRIES => target.resume(victim),
             Ok(_) => break "holds none of its brief locks, so this pause does not test them",
             Err(_) => break "may hold no lock; the cluster has not answered",
@@ -308,6 +334,8 @@ async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Resul
         target.wait(random.within(&BETWEEN_TRIES)).await?;
     };
     target.timeline().note(format_args!("the frozen {} {outcome}", names(&[victim])));
+
+    // This is the actual pause.
     let waited = target.wait(round.duration).await;
     target.resume(victim);
     waited?;
@@ -350,6 +378,8 @@ fn roles(holders: &[Holder]) -> BTreeSet<Fence> {
 
 /// Injects the fault of a round, undoes it, and waits until the cluster has recovered.
 async fn inject_fault(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
+    // The victims were drawn without regard to which nodes vote. `fit_to` swaps some, so that a killed majority really
+    // takes the quorum with it, and a partition cuts off only a minority of the voters.
     let mut fitted = round.clone();
     fitted.fit_to(&target.voters().await);
     let round = &fitted;

@@ -8,7 +8,11 @@
 //! "The current request" is always the HTTP request whose token is in the task-local variable.
 //!
 //! A `TokenHolder` is a client with a valid token, and its `access` says what it may do. `access::judge` decides about
-//! one action. `newcomers` tracks the connections whose clients have not shown a valid token yet.
+//! one action. In place of a token, a client that knows the cluster's secret may send a *proof* of that, and may then
+//! do everything.
+//!
+//! A *newcomer* is a connection whose client has not shown a valid token yet. It must not stay open indefinitely, so
+//! `newcomers::closing` closes it after a public or refused request, and `newcomers::on_admission` ends that status.
 //!
 //! # Invariants
 //!
@@ -88,6 +92,8 @@ pub(crate) async fn admit(
         }
     };
     newcomers::on_admission();
+    // Run the handler with the permission in the task-local variable. With a token, it runs only while that token stays
+    // valid.
     match permission.clone() {
         Permission::All => PERMISSION.scope(permission, next.run(request)).await,
         Permission::Token(holder) => {
@@ -124,6 +130,7 @@ async fn permission(
     if tokens.is_proof_of_secret(sent) {
         return Ok(Permission::All);
     }
+    // A proof that is not accepted gets its own error, and is not looked up as a token.
     if let Some(refusal) = tokens.refusal_of_proof(sent) {
         return Err(refusal);
     }
@@ -147,8 +154,10 @@ pub(crate) fn limited(client: Client) -> Client {
     let holder = match PERMISSION.try_with(Permission::clone) {
         Ok(Permission::All) => return client,
         Ok(Permission::Token(holder)) => Some(holder),
+        // The request has passed without a token, as at a public endpoint. All calls of the client are then denied.
         Err(_) => None,
     };
+    // The new client sends its calls through `Limited`, which checks each one and passes it to the original client.
     client.behind(Arc::new(Limited::new(client.clone(), holder)))
 }
 
@@ -171,6 +180,7 @@ pub(crate) fn allow_write(operation: &Operation) -> Result<(), Error> {
 /// Returns an error if the current request may not remove the waiting tasks of this kind, or, without a kind, of all
 /// kinds that its token covers.
 pub(crate) fn allow_purging(kind: Option<&str>) -> Result<(), Error> {
+    // The operation is only judged, and never sent. Only its kind matters for that.
     let filter = TaskFilter { kind: Some(kind.map_or_else(name_prefix, str::to_owned)), ..TaskFilter::default() };
     let purge = Purge { filter, after: TaskId(0), before: None, reason: String::new() };
     allow_write(&Operation::Purge(purge))
@@ -257,6 +267,7 @@ pub(crate) fn session_label(label: String) -> String {
     if label.starts_with(&prefix) { label } else { prefix + &label }
 }
 
+/// Returns the client of the current request, if it was admitted with a token.
 fn holder() -> Option<Arc<TokenHolder>> {
     match PERMISSION.try_with(Permission::clone) {
         Ok(Permission::Token(holder)) => Some(holder),

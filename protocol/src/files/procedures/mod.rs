@@ -2,6 +2,10 @@
 //! transfer of one file, runs one procedure: a short sequence of requests, with the decisions between them. A file's
 //! *second place*, or *partner*, is the other node or the output store that has a copy of it.
 //!
+//! A procedure performs no I/O. For example, `LogExpiry` first returns `Next::Ask` with a request to list the old logs.
+//! The driver lists them, and `resume` gets the response. It then asks for the records of their tasks, and so on, until
+//! it returns `Next::End`. Each call gets a `StepContext`, with the time and what the node knows about the cluster.
+//!
 //! | procedure | decision |
 //! |---|---|
 //! | [`NewFiles`] | when the outcome of an attempt may be reported |
@@ -94,11 +98,16 @@ impl Next {
 }
 
 /// Returns the procedure for a maintenance pass that another node has requested.
+///
+/// That node waits for the result. So the `ordered` procedures leave no work for later, and an `urgent` sweep makes no
+/// pauses.
 pub(super) fn for_pass(pass: MaintenancePass, cx: &mut StepContext<'_>) -> Box<dyn Procedure> {
     match pass {
         MaintenancePass::Repair => Box::new(Repair::ordered()),
         MaintenancePass::HandOver => Box::new(FileHandOver::default()),
         MaintenancePass::Erase => {
+            // Delete this node's files of the erased tasks, and wait until the archive has erased them, too. The master
+            // also sweeps the output store.
             let mut steps = vec![Next::call(ErasureCheck::ordered()), Next::Ask(Request::AwaitArchiveErasure)];
             steps.extend(cx.environment.is_master().then(|| Next::call(StoreSweep::urgent(cx))));
             Box::new(Sequence(steps.into()))

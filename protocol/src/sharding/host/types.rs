@@ -1,8 +1,19 @@
 //! The settings, inputs and orders of a host.
 //!
-//! The *host* runs the sharded actors of one kind on a node, and its *driver* carries out its orders. An *instance* is
-//! one run of a key's actor. A *grant* gives the host one shard, and the *holding* lists all its grants. The *depth* of
-//! a call counts the handlers that wait for it.
+//! The *host* is the state machine that runs the sharded actors of one kind on a node. It performs no I/O: it gives
+//! orders to its *driver*, which reports back with inputs. For example, a sender's first message for the key `cart-7`
+//! causes this exchange:
+//!
+//! 1. The message arrives in the input `Request`, as part of a *batch*. The sender's address is an `Endpoint`.
+//! 2. The host orders `Start`. The driver starts an *instance*, one run of the key's actor, and reports `Started`.
+//! 3. The host orders `Pass`. The driver reports `Finished` when the handler has returned.
+//! 4. After `idle_timeout`, the host orders `Stop`, and the driver reports `Stopped`.
+//!
+//! A *grant* gives the host one shard, and the *holding* lists all its grants. A grant is identified by its first
+//! fencing token, and instances start with its current one. If an instance fails, work that it has begun may still take
+//! effect, so its successor needs a greater token. The host gets that with `NextToken`.
+//!
+//! The *depth* of a call counts the handlers that wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;

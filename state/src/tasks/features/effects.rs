@@ -8,6 +8,9 @@
 //! effect is refused, none is applied and the task fails without a retry, because another attempt would produce the
 //! same effects (F9). A task with steps pauses instead (W10).
 //!
+//! `check_result` makes the checks that need no state, and `Metadata::perform` applies the effects. Its parameter
+//! `step` is the context of the log entry that is being applied, and not a step of a workflow.
+//!
 //! # Invariants
 //!
 //! * All effects of a result are applied under one revision, or none. They are never applied without the result.
@@ -101,10 +104,12 @@ pub fn check_result(output: &[u8], effects: &[TaskEffect]) -> Result<(), String>
     Ok(())
 }
 
-/// The keys and counters that effects change, and the data that they are checked against.
+/// The parts of the state that effects need, borrowed while a result is recorded: the keys and counters that they
+/// change, and the data that they are checked against.
 pub(crate) struct Metadata<'a> {
     pub(crate) keys: &'a mut Keys,
     pub(crate) counters: &'a mut Counters,
+    /// The sessions. Like `rights`, the coordination primitives, they are only passed on to the writes of keys.
     pub(crate) clients: &'a Clients,
     pub(crate) rights: &'a Rights,
     pub(crate) quota: Quota,
@@ -133,6 +138,8 @@ impl Metadata<'_> {
         let (mut keys, mut counters) = (self.keys.clone(), self.counters.clone());
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         for effect in effects {
+            // The size that all keys together may reach. Only the cluster's quota applies here (`Ceilings::NONE`),
+            // because the task was already accepted and must be able to finish.
             let limit = self.quota.left(self.others + counters.bytes());
             // Any version will do: it only matters for the conditions of transactions, and effects have no conditions.
             let (clients, rights, version) = (self.clients, self.rights, Version::FIRST);
@@ -151,12 +158,14 @@ impl Metadata<'_> {
                     }
                 }
                 TaskEffect::Add { counter, by } => {
+                    // The counters may grow by as much as the keys leave of that limit.
                     counters.increase(counter, *by, limit.saturating_sub(keys.bytes()), revision)?;
                 }
             }
         }
-        // `grant` takes the upcoming revision, which the effects have used above. The record of the result changes too,
-        // so everything is under this revision.
+
+        // The effects have used the next revision without taking it, because they might have been refused. `grant`
+        // takes it. The record of the result changes too, so everything is under this revision.
         step.grant();
         (*self.keys, *self.counters) = (keys, counters);
         step.changes.append(&mut changes);

@@ -1,15 +1,20 @@
 //! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
 //!
-//! The scheduled times of a schedule are called its **ticks**, or its dates. Each tick submits one task, a *run*. In
-//! this code, a *date* is a wall-clock timestamp, not a calendar day. The state stores the next tick of each schedule,
-//! and the module `ticks` handles the ticks that are due. The leader proposes these ticks through the log. Each
-//! proposal names the tick that the state should expect, so a repeated proposal has no effect.
+//! Suppose that the schedule `backup` runs daily at 02:00. Each such time is a **tick**, also called a *date*, which in
+//! this code is a wall-clock timestamp and not a calendar day. The state stores only the next tick. When it is due, the
+//! leader proposes it through the log, and the state submits one task, a *run*. Each proposal names the tick that the
+//! state should expect, so a repeated proposal has no effect. The child module `ticks` handles these proposals.
 //!
-//! The file has three parts: the definition of a schedule and the operations on it, the `ScheduleRecord` that stores a
-//! definition with its progress, and `Schedules`, whose `execute` applies the operations. In the `numbered!` macro, the
-//! fields after `and` are optional, and `3, V8 =>` gives a field's number and the cluster version that introduced it.
-//! `check_known` refuses a value with a field that this build does not know. A record's *weight* is the size that it
-//! counts for in the quota.
+//! A due tick is sometimes *blocked*, because the cluster is full or an earlier run must end first. The record then
+//! names the event for which it waits, in `tally.hold`, and the schedule moves from the index `ticks` to `holds`.
+//!
+//! This file has three parts: the definition of a schedule and the operations on it, the `ScheduleRecord` that stores a
+//! definition with its progress, and `Schedules`, whose `execute` applies the operations. `Schedule` is the older form
+//! of `ScheduleDefinition`, and `ScheduleDefinition::verbatim` converts it without changing anything.
+//!
+//! In the `numbered!` macro, the fields after `and` are optional, and `3, V8 =>` gives a field's number and the cluster
+//! version that introduced it. `check_known` refuses a value with a field that this build does not know. A record's
+//! *weight* is the size that it counts for in the quota.
 //!
 //! # Invariants
 //!
@@ -221,11 +226,12 @@ pub struct ScheduleView {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Schedules {
     pub(crate) records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
-    /// The next ticks of the schedules that neither are paused nor wait.
+    /// The next ticks of the schedules that are neither paused nor blocked.
     pub(crate) ticks: OrdSet<(UnixTime, Arc<str>)>,
     /// The schedules whose next tick is blocked, with the event that each waits for.
     holds: OrdSet<(TickBlocker, Arc<str>)>,
     bytes: u64,
+    /// The part of `bytes` that belongs to each prefix with a quota.
     by_prefix: PrefixBytes,
     digest: Sum,
 }
@@ -247,6 +253,7 @@ numbered! {
         /// The time at which a restored or recovered cluster took it over. It stays set as long as the original cluster
         /// may have run the next tick.
         7, V8 => pub(crate) inherited: Option<ClusterTime>,
+        /// A summary of the outcomes of its runs.
         8, V8 => pub(crate) runs: RunSummary,
     }
 }
@@ -259,7 +266,9 @@ pub(crate) struct TickSubmitter<'a, 'b> {
     pub(crate) room: u64,
     /// The part of the quota that tasks may take.
     pub(crate) share: QuotaShare,
+    /// The quotas of prefixes.
     pub(crate) ceilings: Ceilings<'a>,
+    /// The context of the log entry that is being applied.
     pub(crate) step: &'a mut Step<'b>,
 }
 
@@ -358,6 +367,7 @@ impl ScheduleDefinition {
         self.on_failure.as_deref().map_or(Ok(()), Hook::check)?;
         // A tick adds data to the task, and must not be refused for that. So the task is checked with these additions.
         let TaskDefinition { spec, plan, options } = self.task(name, None, None);
+        // A task that survives outages may have no limits. That includes the `one_per` key which keeps runs apart.
         if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
             return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
         }
@@ -392,26 +402,27 @@ impl ScheduleRecord {
     }
 
     /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind
-    /// accepts no new tasks. `overlap` is the effect of such an earlier task.
+    /// accepts no new tasks. `overlap` says what to do if an earlier task has not ended.
     pub(crate) fn submit(
         &mut self,
         name: &str,
         date: UnixTime,
         overlap: Overlap,
-        to: &mut TickSubmitter<'_, '_>,
+        submitter: &mut TickSubmitter<'_, '_>,
     ) -> Result<Option<Submitted>, Refused> {
-        if to.pauses.is_draining(&self.schedule.task.spec.kind) {
+        if submitter.pauses.is_draining(&self.schedule.task.spec.kind) {
             return Ok(None);
         }
-        let after = match (overlap, self.running(to.tasks)) {
+        let after = match (overlap, self.running(submitter.tasks)) {
             (Overlap::Skip, Some(_)) => return Ok(None),
             (Overlap::Queue, Some(task)) => Some(task),
             (Overlap::Parallel, Some(_)) | (_, None) => None,
         };
+        // The idempotency key is made from the name and the tick, so a tick never creates two tasks.
         let once_key = (!is_on(Bug::TicksTwice)).then(|| schedule_key(name, date));
         let mut task = self.schedule.task(name, once_key, after);
-        task.options.planned_at = (to.tasks.version >= Version::V8).then_some(date);
-        let submitted = to.submit(name, task)?;
+        task.options.planned_at = (submitter.tasks.version >= Version::V8).then_some(date);
+        let submitted = submitter.submit(name, task)?;
         self.last_task = Some(submitted.task);
         Ok(Some(submitted))
     }
@@ -426,43 +437,45 @@ impl TickSubmitter<'_, '_> {
 }
 
 impl Schedules {
+    /// Applies an operation on a schedule.
     pub(crate) fn execute(
         &mut self,
         operation: &ScheduleOperation,
-        to: &mut TickSubmitter<'_, '_>,
+        submitter: &mut TickSubmitter<'_, '_>,
     ) -> Result<Answer, Refused> {
         match operation {
             ScheduleOperation::Define { name, schedule, next } => {
-                self.set(name, (**schedule).clone(), *next, to.room)?
+                self.set(name, (**schedule).clone(), *next, submitter.room)?
             }
             ScheduleOperation::Replace { name, edition, schedule, next } => {
                 let is_current = self.record(name)?.schedule.edition() == *edition;
                 require(is_current || is_on(Bug::ReplacesChangedSchedule), RefusalCode::SCHEDULE_CHANGED, 0)?;
-                self.set(name, (**schedule).clone(), *next, to.room)?
+                self.set(name, (**schedule).clone(), *next, submitter.room)?
             }
             ScheduleOperation::Set { name, schedule, next } => {
-                self.set(name, ScheduleDefinition::verbatim(schedule), *next, to.room)?
+                self.set(name, ScheduleDefinition::verbatim(schedule), *next, submitter.room)?
             }
             ScheduleOperation::Remove(name) => drop(self.remove(name).ok_or(Refused::NotFound)?),
             ScheduleOperation::Pause(name) => self.change(name, |record| record.is_paused = true)?,
             ScheduleOperation::Resume { name, next } => self.change(name, |record| {
                 if record.is_paused {
                     (record.is_paused, record.next) = (false, *next);
+                    // Keep the counts of skipped ticks, but forget what the old next tick was waiting for.
                     record.tally = Tally { skips: record.tally.skips, ..Tally::default() };
                 }
             })?,
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
-                let submitted = to.submit(name, record.schedule.task(name, None, None))?;
+                let submitted = submitter.submit(name, record.schedule.task(name, None, None))?;
                 // If an earlier task still runs, it stays the last task, so that later ticks take it into account.
-                if record.running(to.tasks).is_none() {
+                if record.running(submitter.tasks).is_none() {
                     record.last_task = Some(submitted.task);
                     self.insert(name.as_str().into(), record);
                 }
                 return Ok(Answer::Submitted(vec![submitted]));
             }
             ScheduleOperation::Tick { name, expected, ticks, next } => {
-                return self.tick(name, (*expected, ticks.as_slice(), *next), to).map(Answer::Submitted);
+                return self.tick(name, (*expected, ticks.as_slice(), *next), submitter).map(Answer::Submitted);
             }
         }
         Ok(Answer::Ok)
@@ -476,15 +489,18 @@ impl Schedules {
         }
         check_size(name.len(), MAX_KIND)?;
         schedule.check(name)?;
+        // Each tick supplies its own idempotency key.
         schedule.task.spec.once_key = None;
+
         let record = match self.records.get(name) {
             Some(old) => {
                 // If the timing is unchanged, the earlier next tick stays. So a tick that is due is not lost, and an
                 // interval does not begin again.
                 let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if has_same_timing { old.next.min(next) } else { next };
-                // If the schedule has moved back after a wrong clock, `returned_from` is the tick that it had reached
-                // before. That matters only with the same timing, and while that tick is still ahead.
+                // If the clock was set back, the schedule has gone back, too, and `returned_from` is the tick that it
+                // had reached before. The ticks before that one must not count as missed if the clock jumps forward
+                // again. That matters only with the same timing, and while that tick is still ahead.
                 let returned_from = old.tally.returned_from.filter(|date| has_same_timing && *date > next);
                 // The failure of a hook is remembered only while the schedule has the same hook.
                 let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);
@@ -498,8 +514,9 @@ impl Schedules {
             }
             None => ScheduleRecord::new(schedule, next),
         };
-        let before = self.records.get(name).map_or(0, |old| old.weight(name));
-        if record.weight(name) > before.saturating_add(room) {
+
+        let old_weight = self.records.get(name).map_or(0, |old| old.weight(name));
+        if record.weight(name) > old_weight.saturating_add(room) {
             return Err(full());
         }
         self.insert(name.into(), record);
@@ -578,6 +595,7 @@ impl Schedules {
 }
 
 impl Charged for Schedules {
+    // Counts all schedules again, for this list of prefixes with quotas.
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         self.by_prefix = prefixes.zeroed();
         for (name, record) in &self.records {

@@ -118,8 +118,9 @@ impl Tasks {
 
     /// Returns what is known of the process of an attempt that the master takes back.
     pub(in crate::tasks) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> ProcessStatus {
-        // After evidence of death, or if the attempt is lost without blame (`NotHeld`), the task waits for the stop
-        // only if it has resources or limits, or if an undo task could otherwise run beside the attempt.
+        // After a timeout, the handler is expected to be running still. After evidence of death, or if the worker does
+        // not hold the attempt or has left (`NotHeld`), it has probably ended. The task then waits for the stop only if
+        // a mistake would do harm: it has resources or limits, or an undo task could run beside the attempt.
         let involves_undo = self.undo.concerns(id) || self.precedes_undo(id);
         let must_await_stop = (self.resources_of(id).is_some() || self.permits.knows(id) || involves_undo)
             && !is_on(Bug::EvidenceFreesPermits);
@@ -172,13 +173,15 @@ impl Tasks {
     pub(in crate::tasks) fn restore_stopping(&mut self, stopping: StoppingAttempt) -> bool {
         let id = stopping.attempt.task;
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
-        let (end, waits_for_stop) =
-            (record.expires_at(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
+        // Only the record of a finished task has an expiry.
+        let has_finished = record.expires_at().is_some();
+        let waits_for_stop = record.not_before() == ClusterTime::NEVER && record.attempts > 0;
         // The task has ended or waits for the stop. An image has the stopping attempts before all plans, so no plan may
         // exist yet.
-        let is_sound = (end.is_some() || waits_for_stop) && !self.stopping.has(id) && self.plans.is_empty();
+        let is_sound = (has_finished || waits_for_stop) && !self.stopping.has(id) && self.plans.is_empty();
         if is_sound {
             self.stopping.insert(stopping);
+            // The stop keeps the record from expiring, so the task's place in the queues is reviewed.
             self.settle(id);
         }
         is_sound
@@ -189,21 +192,26 @@ impl Tasks {
         let StoppingAttempt { fence, not_before, .. } = self.stopping.remove(id).expect("the caller has found it");
         step.changes.push(ClusterChange::Stopped { task: id, fence });
         let record = self.records.get(&id).expect("the record stays until the stop").record();
-        // Only the record of a finished task expires. That task now does the work that the stop has delayed, such as
-        // updating the counts of its job (`follow_member`), freeing its permits (`close`) and submitting its undo
-        // tasks.
+
+        // Only the record of a finished task expires. Such a task now does the work that the stop has delayed.
         if let Some(end) = record.expires_at() {
             let is_replayable = record.is_replayable(self.version);
+            // Update the counts of its job, and free its permits.
             self.follow_member(id);
             self.close(id, end, is_replayable);
+            // Submit its next undo task, if it has one: for a step of a workflow, or else for an undo record. No
+            // further attempt follows, hence `NEVER`, and the undo task starts without a delay.
             if self.workflows.is_closing(id) {
                 self.continue_closing(id, step);
             } else {
                 self.undo_next(id, ClusterTime::NEVER, std::time::Duration::ZERO, step);
             }
+            // If it is itself an undo task, the task that it undoes can continue.
             return self.follow_undo(id, step);
         }
-        // An unfinished task may run again, after the side effects of the stopped attempt are undone.
+
+        // An unfinished task may run again, after the side effects of the stopped attempt are undone. The master is
+        // told that the task is pending, or else that a hold, such as a limit, keeps it out of the queue.
         let not_before = self.undo_before_retry(id, not_before.max(step.time), step);
         step.changes.push(self.resume_at(id, not_before).unwrap_or(ClusterChange::HeldBack(id)));
     }

@@ -5,6 +5,8 @@
 //! causes for removing a record, and `Removal::prevented_by` says which reasons prevent which cause. For example, an
 //! operator can drop a dead task that a follower still needs, but that record does not expire.
 //!
+//! Codes such as W27 name rules in `docs/internals/rules.md`.
+//!
 //! # Invariants
 //!
 //! * Only [`Tasks::remove`] removes a record, and only if its task has finished.
@@ -23,9 +25,9 @@ enum RetentionReason {
     Closing,
     /// It is the current task of a member of a job. A retry of the job gives the member a new task.
     Job,
-    /// A task that depends on it, or its hook, may read its outcome (D30, N8 in `docs/internals/rules.md`).
+    /// A follower or its own hook has *pinned* it, because the attempts of that task may read its outcome (D30, N8).
     Pin,
-    /// A task that depends on it has not been told of its end.
+    /// A follower is still recorded as waiting for it, because the state has not passed its end on to that task yet.
     UntoldFollower,
     /// It is the failed undo task of a step, and only its replay can still undo that step.
     FailedUndo,
@@ -114,6 +116,8 @@ impl Tasks {
     /// Returns true if a dead task has waited for this one, and this one is done or was replayed. The replay of that
     /// dead task needs to know this.
     pub(super) fn is_needed_by_dead_follower(&self, id: TaskId) -> bool {
+        // `lineages` links a task to its replay, and `unmet` has the unmet dependencies of the tasks that can be
+        // replayed.
         let is_done_or_replayed = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
         self.version >= Version::V9 && self.unmet.names(id) && is_done_or_replayed()
     }
@@ -125,6 +129,8 @@ impl Tasks {
         }
         let record = self.records.erase(id);
         self.queues.remove_finished(record.expires_at().expect("only an ended task is removed"), id);
+
+        // Each feature has its own table with rows about tasks.
         self.lineages.forget(&record);
         self.permits.forget(id);
         self.acknowledged.forget(id);
@@ -136,7 +142,9 @@ impl Tasks {
         self.workflows.forget(id);
         self.forget_attachments(id);
         self.uploads.release(record.options.uploads(), cause);
-        // A *line* is a workflow with its replays, which share the keys of their children (see `workflows/child_keys`).
+
+        // A workflow and its replays form a *line*, which remembers the idempotency keys of their children. This task
+        // does not need that memory any more.
         self.leave_line(&record);
         // If this was a failed undo task, the record of the task whose step it undoes may expire.
         self.review_undone(self.workflows.failed_to_undo(id));

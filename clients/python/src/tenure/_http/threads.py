@@ -1,10 +1,14 @@
 """Runs blocking requests for ``async`` code, in threads.
 
-Short requests share a pool. A wait without a bound gets its own thread, so that it delays no other request. If its
-coroutine is cancelled, the request that was sent with :func:`own_hangup` raises ``HungUp``, which ends the thread.
+The ``async`` client has no HTTP code of its own. It calls the blocking code in a thread, in one of two ways:
 
-A ``Hangup`` lets one thread end the request of another thread, by shutting down its socket. ``in_own_thread`` creates
-one for each thread, and the blocking code passes it to the transport. ``Pool`` has the threads for short requests, and
+* A short request, such as reading a key, runs in a ``Pool`` of shared threads.
+* A wait without a bound, such as for a lock, runs in :func:`in_own_thread`, so that it delays no other request.
+
+A thread cannot be cancelled like a coroutine. So ``in_own_thread`` gives each thread a ``Hangup``, with which another
+thread can shut down the socket of its request. The blocking code gets it from :func:`own_hangup`, and passes it to the
+transport. If the coroutine is cancelled, the request raises ``HungUp``, which ends the thread.
+
 ``Acquisition`` makes a blocking acquisition, such as of a lock, usable in ``async with``. A ``PerProcess`` value is
 created anew after a fork.
 """
@@ -60,7 +64,10 @@ class Pool:
         self._executor = PerProcess(self._make)
 
     def start_first(self, function: Callable[[], T]) -> Future[T]:
-        """Start a function in one of the threads. Later calls of :meth:`call` begin when it has returned."""
+        """Start a function in one of the threads. Later calls of :meth:`call` begin when it has returned.
+
+        A watch is opened in this way, so that it sees every write that the program makes after requesting it.
+        """
         future = self.get().submit(copy_context().run, function)
         for first in (self._first.get(), _all_started_first.get()):
             first.add(future)
@@ -133,10 +140,12 @@ class Acquisition(Generic[C]):
         return self._acquire().__await__()
 
     async def __aenter__(self) -> C:
-        # `is_work_of` is true in the asyncio task that has opened the block, and in work that runs on its behalf.
+        # A nested block would wait for its own outer block. `is_work_of` is true in the asyncio task that has opened
+        # the block, and in work that runs on its behalf or under the protection of what it holds.
         if self._held is not None and is_work_of(self._task, getattr(self._held, "_held", None)):
             raise RuntimeError("this task is already in a block of this request, which cannot be entered twice")
         held = await self
+        # Another task has opened a block that is still open, as it can with a shared lock or a semaphore.
         if self._held is not None:
             error = RuntimeError("another block is using this request; make a new request for each block")
             await held.__aexit__(RuntimeError, error, None)
@@ -205,7 +214,7 @@ async def each_in_own_thread(items: Iterator[T]) -> AsyncIterator[T]:
 def own_hangup() -> Hangup:
     """Return the ``Hangup`` that can end this thread's request. Raises ``HungUp`` if its coroutine was cancelled."""
     hangup = _HANGUP.get() or Hangup()
-    hangup.use(None)
+    hangup.use(None)  # No socket is in use yet, so this only checks for a hang-up.
     return hangup
 
 

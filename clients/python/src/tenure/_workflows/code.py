@@ -66,10 +66,11 @@ class CodeRun:
         """Run the code, and keep its value or its error. A :class:`Mistake` is raised instead."""
         try:
             with state_of(self._attempt).steps.within(self.step):
-                self._value, self.error = (
-                    await asyncio.wait_for(self._run_async(), self._timeout) if is_async else self._run_blocking()
-                )
-        except asyncio.TimeoutError:
+                if is_async:
+                    self._value, self.error = await asyncio.wait_for(self._run_async(), self._timeout)
+                else:
+                    self._value, self.error = self._run_blocking()
+        except asyncio.TimeoutError:  # The code's own errors are returned, so this is the step's time limit.
             self.has_timed_out = True
             self.error = TimeoutError(f"the step `{self.step.name}` has exceeded its time limit of {self._timeout:g} s")
         # The step remembers a mistake, so that it counts even if the code has caught it.
@@ -105,9 +106,11 @@ class CodeRun:
         else:
             value, error = await asyncio.wrap_future(self._start_thread())
         try:
-            return await value if inspect.isawaitable(value) else value, error
+            if inspect.isawaitable(value):
+                value = await value
         except Exception as raised:
             return None, raised
+        return value, error
 
     def _call_code(self) -> ValueAndError:
         try:
@@ -128,7 +131,12 @@ class CodeRun:
 
 
 def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, Any], own: Mapping[str, Any]) -> None:
-    """Reject or warn of options that would have no effect on a step. ``own`` has the options that do apply."""
+    """Reject or warn of options that would have no effect on a step.
+
+    ``kwargs`` are the keyword arguments for the function, and ``own`` has the step's options from ``with_options``.
+    """
+    # In `step("pay", pay, retries=3)`, `retries` is an argument for `pay`. If `pay` has no such parameter, the caller
+    # has meant the option of the step.
     for option in sorted(OPTIONS & kwargs.keys()):
         with suppress(ValueError):  # A built-in function may have no signature.
             if not Parameters(function).takes_name(option):
@@ -137,6 +145,7 @@ def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, 
                 )
     # The code is itself a task function. The options of its decorator do not apply when it runs as a step.
     if task := task_of(function):
+        # These are the decorator's options. An option that it does not set is `None`.
         declared = {**task._declared, "retry_on": task.retry_on, "pause_on": task.pause_on or None}
         if ignored := ", ".join(option for option, it in declared.items() if it is not None and option not in own):
             remedy = "run it as a child with `call`, or give the step its own options with `with_options`"

@@ -3,8 +3,11 @@
 //! A client calls `open`, then `add` for each part of the tasks, and finally `close`. `configure` changes the settings
 //! of an existing job. This module is unrelated to the uploads of files for commands.
 //!
-//! `NamedJob` is the handle through which a request changes its job. A task's *line* is the line of input from which
-//! `tenure map` has made it, and `first` is the number that the first task of a part has within the job.
+//! All four handlers parse their body, and change the job through the handle `NamedJob`. Before a body with lists is
+//! parsed, `body::counted` refuses it if a list is longer than its entry in `shapes` allows. A request may carry the
+//! job's `id`, so that it cannot affect a later job with the same name.
+//!
+//! A task's *line* is the line of input from which `tenure map` has made it.
 
 use std::time::Duration;
 
@@ -31,6 +34,7 @@ pub(super) async fn open(
 ) -> HandlerResult<Job> {
     let sent = parsed_or_default(body::counted(body, &shapes::JOB)?)
         .map_err(|why| why.hint(r#"send for example {"expected_tasks": 100, "settings": {"max_running": 4}}"#))?;
+    // Convert the API's `NewJob` into the state's type of the same name.
     let mut new = protocol::state::NewJob::new();
     new.settings = settings(&state, sent.settings, &[]).await?;
     (new.signature, new.description) = (sent.signature, sent.description);
@@ -64,10 +68,14 @@ pub(super) async fn add(
     let NewJobTasks { id, first, tasks, lines } = parsed(body::counted(body, &shapes::JOB_TASKS)?).map_err(|why| {
         why.hint(r#"send for example {"first": 1, "tasks": [{"kind": "tenure.echo", "payload": 1}]}"#)
     })?;
+
+    // Convert the tasks into members of the job. `first` is the number of the first of them within the job, and
+    // `name_of` names a task in an error message.
     let name_of = |place: u64| format!("task {} of the job", first.saturating_add(place));
     let mut tasks: Vec<JobTask> = state.definitions(tasks, name_of).await?.into_iter().map(member_of).collect();
     let line_numbers: Vec<u64> = lines.iter().map(|line| line.number).collect();
     add_sources(&mut tasks, lines).map_err(|why| Diagnostic::new(Code::Invalid, format!("`lines`: {why}")))?;
+
     let job = NamedJob::new(&state, &headers, name, id);
     let added = job.calls.add(first, tasks).await;
     // The job already has a different task with this number, as when `tenure map --job` is repeated with another input.
@@ -78,6 +86,7 @@ pub(super) async fn add(
         let message = format!("the input has changed: line {line} differs from the one that the job has");
         return Err(Diagnostic { message, ..Diagnostic::from(error.clone()) });
     }
+    // `answer` converts any other error for HTTP, and adds the job's name. It takes a future, hence `ready`.
     let view = job.answer(std::future::ready(added)).await?;
     Ok(job.shown(view).await)
 }
@@ -98,6 +107,7 @@ fn add_sources(tasks: &mut [JobTask], lines: Vec<NewJobLine>) -> Result<(), Stri
         return Err("send one for each task, or none".to_owned());
     }
     for (task, line) in tasks.iter_mut().zip(lines) {
+        // `given` decodes the text, because a line may contain any bytes.
         task.source = Some(SourceLine::new(line.number, given(line.text, line.text_encoding.as_ref())?));
     }
     Ok(())

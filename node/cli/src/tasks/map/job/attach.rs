@@ -69,9 +69,9 @@ pub(super) enum IfMissing {
 /// The first line that is not printed completely.
 #[derive(Default)]
 struct NextLine {
-    /// The number of its task.
+    /// The number of its task in the job, from which the next page is read.
     number: u64,
-    /// The line after the last printed one.
+    /// The number of the input line after the last printed one. It is used only in error messages.
     line: u64,
     /// The part of its output that is already printed.
     copied: CopiedPrefix,
@@ -102,6 +102,8 @@ impl<'a> Attachment<'a> {
         // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
         self.printer.outputs.keep_receipts(self.job.identity());
         let acknowledgements = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
+
+        // Print all lines. The other branches run alongside, and only a closed pipe ends the printing early.
         let printed = tokio::select! {
             printed = self.print_all(&acknowledgements, &awaited, &task_progress) => printed,
             () = acknowledgements.keep_sending() => unreachable!("it never ends"),
@@ -116,6 +118,8 @@ impl<'a> Attachment<'a> {
             printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
         acknowledgements.finish().await;
         self.printer.warn_of_other_files(self.from);
+
+        // Fail if a retry has replaced the task of a printed line.
         let retried = self.retried_lines(&mut job).await;
         let retried =
             retried.map_err(|error| error.cause("the outputs are complete, but a retry may have replaced some"))?;
@@ -131,6 +135,8 @@ impl<'a> Attachment<'a> {
             ));
             return Ok(Exit::FAILED);
         }
+
+        // Print the summary, and the hints for failed lines and missing outputs.
         let exit = self.counts.finish(output);
         view::note_retry(&job, self.job).await;
         if self.has_missed {
@@ -142,6 +148,8 @@ impl<'a> Attachment<'a> {
     /// Returns the printed lines that have got another task since, and updates `job` to its latest state.
     async fn retried_lines(&self, job: &mut Job) -> Result<Vec<u64>, Diagnostic> {
         let (mut unchecked, mut lines) = (self.printed.iter(), Vec::new());
+        // The printed tasks have consecutive numbers that end before `self.next`. List them again from the first, and
+        // compare their ids in order.
         let mut next = Some(self.next.number - self.printed.len() as u64);
         while let Some(from) = next.filter(|&from| from < self.next.number) {
             let page = self.job.brief_tasks(from).await?;
@@ -168,6 +176,7 @@ impl<'a> Attachment<'a> {
         // With `--results`, finished lines are saved ahead of their turn whenever the next line to print is unfinished.
         let (mut saver, wait) =
             if self.printer.folder.is_some() { (Some(Saver::new()), Saver::WAIT) } else { (None, LONG_POLL) };
+        // Translate the first wanted line into the number of a task.
         self.next.number = job.with_retries(|| numbering::first_from(job, from)).await?;
         loop {
             let page = self.job.ended_tasks(self.next.number, wait).await?;
@@ -175,6 +184,7 @@ impl<'a> Attachment<'a> {
             if is_page_complete && page.next.is_none() {
                 return Ok(page.job);
             }
+            // Show the progress of the job, and of the task for which the output waits.
             *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
             let suffix = task_progress.borrow().as_ref().map(|text| format!("; {text}")).unwrap_or_default();
             progress_line.show(&(view::progress(&page.job) + &suffix), &self.job.output);
@@ -197,6 +207,7 @@ impl<'a> Attachment<'a> {
             return Ok(());
         }
         let (mut ended, fetched) = fetch(&task, self.printer, acknowledgements).await;
+        // `note` returns only the errors that concern the whole job.
         ended.note(fetched)
     }
 
@@ -240,7 +251,8 @@ impl<'a> Attachment<'a> {
         Ok(true)
     }
 
-    /// Prints and counts a line. If its output is missing and may be made again, returns the reason instead.
+    /// Prints and counts a line. If its output is missing and may be made again, returns the reason instead. `fetched`
+    /// is the result of fetching that output in advance.
     async fn print(
         &mut self,
         ended: &mut EndedLine,
@@ -248,6 +260,7 @@ impl<'a> Attachment<'a> {
         may_remake: bool,
     ) -> Result<Option<Diagnostic>, Diagnostic> {
         // Handles the result of fetching or printing the output. Returns the reason if the line is to run again.
+        // Otherwise `note` stores an error of this line for its report, and returns an error that concerns all lines.
         let mut check_transfer = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
             Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => Ok(Some(why)),
             transfer => {
