@@ -286,8 +286,11 @@ impl Node {
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
         let began_in_gossip = inside.membership.now();
+        // This future ends if so many voters have left that no quorum is possible. It cuts the waits below short.
         let is_cluster_stopping = || inside.is_cluster_stopping(began_in_gossip);
         drain_actors(hosts, &inside.client, &node_runtime, drain, is_cluster_stopping).await;
+
+        // Stop the node's own actors. They hand the files over after the attempts, while the links still work.
         let time_left = || drain.saturating_sub(began.elapsed());
         let hand_over_files = async {
             inside.files.finish_shutdown(time_left()).await;
@@ -317,6 +320,8 @@ impl std::fmt::Debug for Node {
 ///
 /// This comes before the leadership transfer. If all nodes stop together, the quorum would not outlast that transfer,
 /// and the singletons of the leader could not stop gracefully.
+///
+/// `is_cluster_stopping` returns a future that ends once no quorum is possible, so that further waiting is useless.
 pub(crate) async fn drain_actors<F: Future<Output = ()>>(
     hosts: ActorHosts,
     #[cfg_attr(not(feature = "ractor-0-16"), expect(unused_variables, reason = "only sharded actors need it"))]
@@ -336,6 +341,8 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
             .await;
         // The actors get the rest of `drain`, but at least `LAST_TURNS_TIME` unless `drain` itself is shorter.
         let actor_time = time_left().max(drain.min(LAST_TURNS_TIME));
+        // After half of that time, `hurry` lets calls to sharded actors fail instead of waiting for a host. Otherwise a
+        // `post_stop` that makes such a call could be killed before it has saved its state.
         #[cfg(feature = "ractor-0-16")]
         let hurry = sdk::actors::sharded::hurry_after(client, actor_time / 2, is_cluster_stopping());
         #[cfg(not(feature = "ractor-0-16"))]
@@ -345,6 +352,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
             never = hurry => match never {},
         }
     }
+    // Deliver the messages that are still buffered. Even a node without actors may have some.
     #[cfg(feature = "ractor-0-16")]
     sdk::actors::sharded::flush_all(client, tokio::time::timeout(time_left(), is_cluster_stopping())).await;
 }

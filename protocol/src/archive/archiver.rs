@@ -1,20 +1,24 @@
-//! The archiver: it keeps the files of a node equal to the catalog, and answers the reads that need them.
+//! The archiver: it keeps the archive files of one node in line with the replicated state, and answers the reads that
+//! need these files.
 //!
-//! The *catalog* is the replicated list of *bundles*, the groups of archived tasks that share one file. Whenever it
-//! changes, and every ten seconds, a *review* compares it with the disk. The review removes files that are no longer
-//! listed, writes new bundles, fetches missing or damaged files from other nodes, and reports to the replica.
+//! Finished tasks leave memory in *bundles*, groups of tasks that share one file. The *catalog* is the replicated list
+//! of the bundles. A bundle passes through these stages:
 //!
-//! A bundle is first *sealed*, which fixes its tasks and gives it a serial number. Each node then writes its file from
-//! the replicated state. Once a quorum has the file, the bundle is *stored*: its tasks leave the state, and a node that
-//! lacks the file must fetch it from another node.
+//! 1. The state *seals* it, which fixes its tasks and gives it a serial number.
+//! 2. The archiver of each node writes the file from the replicated state (`update_files`), and reports that
+//!    (`report`).
+//! 3. Once a quorum has the file, the bundle is *stored*, and its tasks leave the state. A node that lacks the file, or
+//!    finds it damaged, must then fetch it from another node (the child module `repair`).
+//! 4. When tasks are removed from the bundle, the file is rewritten without them. When the bundle leaves the catalog,
+//!    the file is deleted.
 //!
-//! The driver calls `step`, which takes in new catalogs and messages, answers reads, and runs `review` if that is due.
-//! A read whose file is missing is *parked* until a fetch ends or its time is up. The child module `reads` answers and
-//! parks the reads, and `repair` fetches the missing files.
+//! Read `step` first, which the driver calls with new catalogs, messages and reads. A read whose file is missing is
+//! *parked* until a fetch ends or its time is up (the child module `reads`). Then read `review`, which compares the
+//! catalog with the disk and does the work above. It runs whenever the catalog changes, and every ten seconds.
 //!
-//! The disk is *listed* once the archiver has read which files it contains. Before that, it cannot tell if a file is
-//! missing. A node is *dismissed* when it has stopped holding the log. Its review then only offers its files to the
-//! master (`hand_over`).
+//! Two situations are special. Until the disk is *listed*, the archiver has not read which files it contains, and
+//! cannot tell if a file is missing. And a node that has stopped holding the log is *dismissed*: its review only offers
+//! its files to the master (`hand_over`).
 
 mod reads;
 mod repair;
@@ -118,9 +122,12 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// Handles some work, or none if a deadline has passed. The only effects are messages.
     pub fn step(&mut self, now: Nanos, work: impl IntoIterator<Item = ArchiveWork>, effects: &mut Effects) {
         self.now = now;
+        // List the disk, unless that has been done.
         if self.may_write() {
             self.try_change(LocalCopies::list);
         }
+
+        // Take in the new work, and let the fetcher and the scrubber make progress.
         let was_fetching = !self.fetcher.is_idle();
         let mut due_reads = Vec::new();
         for item in work {
@@ -132,6 +139,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
         self.fetcher.tick(now, effects);
         self.scrub();
+
+        // Answer the new reads, and the parked ones whose file may have arrived or whose time is up.
         let has_fetch_ended = std::mem::take(&mut self.has_fetch_ended) || (was_fetching && self.fetcher.is_idle());
         let ready = self.parked.extract_if(.., |(_, _, until)| has_fetch_ended || now >= *until);
         due_reads.extend(ready.map(|(read, _, until)| (read, until)));
@@ -139,6 +148,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             self.answer(read, until, effects);
         }
         self.fetch_for_readers(effects);
+
         if has_fetch_ended || now >= self.review_at {
             self.review(effects);
         }
@@ -188,6 +198,8 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Effects) {
+        // Another node asks for a file with `Want`, and gets a `Part` or `Lacks`. A dismissed node sends an `Offer` for
+        // a file, and the master responds with `Confirm`.
         match message {
             // The disk is not listed yet, so the file may be fine. No response is sent, because `Lacks` could make the
             // other node count the file as lost.
@@ -244,13 +256,16 @@ impl<S: ArchiveDisk> Archiver<S> {
             self.unwritten_because.take_if(|_| self.health.missing == 0);
             self.health.failure.clone_from(&self.unwritten_because);
         }
+
         match self.handover.take() {
             Some(handover) => self.hand_over(handover, view.holders.master, effects),
+            // Nothing is known about the files, so assume the worst.
             None if !self.copies.is_listed() => {
                 self.health.missing = self.lacking(&view.catalog).count() as u64;
                 self.health.has_removed_tasks = true;
             }
             None => {
+                // Notice files that were added or removed from outside, for example by an operator.
                 self.search_disk();
                 self.try_change(|copies| copies.remove_needless(Some(&view.catalog)));
                 self.update_files(&view.catalog);
@@ -281,25 +296,31 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// It stops after a few files, so that reads are not delayed.
     fn update_files(&mut self, catalog: &Catalog) {
         let (mut writes, mut outdated) = (0, Vec::new());
-        // New files wait while a stored file is missing that another node may still have.
+        // After a failed write, new files wait while a stored file is missing that another node may still have.
+        // `lost_since` is `Some` for a file that the fetcher has found on no node.
         let postpones_new_files =
             self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
         // The flag also stays set during the pause after a failed write.
         self.fills_gaps_first = postpones_new_files || (self.fills_gaps_first && !self.may_write());
+
+        // Write the new files, and collect the outdated ones, whose number of tasks differs from their bundle.
         for (bundle, name) in files(catalog) {
             if self.copies.is_outdated(name) {
                 outdated.push(name);
             } else if !bundle.is_stored() && !self.copies.has(name) && self.may_write() && !postpones_new_files {
                 if writes == WRITES_PER_STEP {
+                    // The next step continues.
                     self.review_at = self.now;
                 } else if let Some(frames) = catalog.frames_of(name.bundle) {
                     writes += 1;
                     let content = BundleContents::from_iter(frames).encode(name);
-                    self.fills_gaps_first =
-                        !self.try_change(|copies| copies.write(FileCopy { name, unreadable: 0 }, &content));
+                    let is_written = self.try_change(|copies| copies.write(FileCopy { name, unreadable: 0 }, &content));
+                    self.fills_gaps_first = !is_written;
                 }
             }
         }
+
+        // Rewrite some outdated files. If that makes progress and more are left, the next step continues.
         let mut rewritten = 0;
         for &name in outdated.iter().take(WRITES_PER_STEP) {
             rewritten += usize::from(self.try_change(|copies| copies.rewrite(name)));
@@ -323,6 +344,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                 missing += 1;
                 continue;
             }
+            // Without any copy, all tasks of the file are lost. With a damaged one, only the unreadable tasks are.
             losses.tasks += u64::from(self.copies.best(name).map_or(name.tasks, |copy| copy.unreadable));
             losses.files += 1;
             losses.first_files.extend((losses.files <= NAMED_FILES_MAX).then_some(name));
@@ -339,10 +361,12 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// sealed bundle, and is lowered to just before the first such bundle that the node lacks.
     fn report(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let (catalog, last) = (&view.catalog, view.catalog.sealed_through());
+        // The report also proposes a size limit for old results, which is lower than the setting if the disk is small.
         let (guaranteed, wanted) = (catalog.guaranteed_bytes(), self.settings.bytes);
         let limit =
             |space: ArchiveSpace| self.size_limit.update(self.now, space.budget, view.quota, guaranteed, wanted);
         let settings = ArchiveSettings { bytes: self.copies.space().map_or(wanted, limit), ..self.settings };
+
         let mut report = Report { written: last, complete: last, settings };
         for (bundle, name) in
             files(catalog).filter(|(_, name)| !self.copies.has(*name) && !is_on(Bug::ReportsUnwritten))
@@ -351,7 +375,8 @@ impl<S: ArchiveDisk> Archiver<S> {
             if !bundle.is_stored() {
                 report.written = report.written.min(before);
             }
-            // A file that no voter has intact does not hold the report back, unless a better copy is only in memory.
+            // A file that no voter has intact does not hold the report back, because it can never be fetched. The
+            // exception is a better copy that was fetched but is only in memory (`is_borrowed`).
             let has_all_that_is_left = self.fetcher.lost_since(name).is_some() && !self.copies.is_borrowed(name);
             if !has_all_that_is_left && (bundle.is_guaranteed() || !is_on(Bug::LeavesOldResultsBehind)) {
                 report.complete = report.complete.min(before);

@@ -22,6 +22,7 @@ impl Founding {
     /// so another node that becomes an initial voter in this way cannot decline. The first leader replaces it if it
     /// must not vote.
     pub(super) fn initial_voters(&self) -> impl Iterator<Item = Option<&NodeId>> {
+        // `remaining` has the positions in the join list that are not excluded.
         self.remaining().take(usize::from(self.config.voters)).map(|place| self.resolved.get(&place))
     }
 
@@ -32,11 +33,14 @@ impl Founding {
             return false;
         }
         let own = &self.config.node;
-        if !self.config.list.is_empty() && self.initial_voters().all(|node| node != Some(own)) {
-            // This node is not among the known initial voters. It may still be at an address that is not resolved yet,
-            // unless it has found itself later in the list.
+        // With an empty join list, this node would found a cluster alone, as its only voter.
+        let would_certainly_vote = self.config.list.is_empty() || self.initial_voters().any(|node| node == Some(own));
+        if !would_certainly_vote {
+            // This node may still be an initial voter at an address that is not resolved yet, unless it has found
+            // itself later in the list. `listed` has the nodes of all resolved addresses that are not excluded.
             return self.initial_voters().any(|node| node.is_none()) && self.listed().all(|node| node != *own);
         }
+        // If the cluster is known to exist already, no new one is created, so the node need not stop.
         if !self.exists {
             effects.push(Effect::Fatal(
                 "this node has --never-vote, but would be a voter of a new cluster: give all nodes a --join list of \

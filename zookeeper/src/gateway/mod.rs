@@ -1,22 +1,22 @@
 //! The gateway: the ZooKeeper server of one node.
 //!
-//! Reads are answered from a copy of the tree, which the replica hands over together with the changes that led to it.
-//! Writes go through the log. A connection executes its requests strictly in order, and puts all writes that wait into
-//! one call, together with the reads between them.
+//! It is a state machine without I/O. Its driver passes in the bytes that clients have sent, and carries out the
+//! effects. A connection executes its requests strictly in order:
 //!
-//! The gateway is a state machine without I/O. Its driver passes in the received bytes, and carries out the effects. A
-//! *call* is a request of the gateway to the cluster, and *news* are the replica's updates of the copy. The copy may
-//! lag, so each request gets a *ticket* when it arrives, and a read waits for a *proof* that the copy is new enough for
-//! its ticket (see `freshness`).
+//! * Writes go through the log. All writes that wait on a connection, and the reads between them, go into one *call*,
+//!   a request of the gateway to the cluster.
+//! * Other reads are answered from a copy of the tree. The replica keeps it up to date with *news*: a newer copy,
+//!   together with the changes that led to it.
 //!
-//! For example, a client reads a znode after another client's write has been acknowledged at another node. `query` asks
-//! the cluster for its current revision, and the read is answered once the copy has reached that revision. While this
-//! node holds the leader's lease, no such query is needed.
+//! The copy may lag. Suppose that a client reads a znode after another client's write has been acknowledged at another
+//! node. The read must see that write. So each request gets a *ticket*, its number in the order of arrival, and a read
+//! waits for a *proof* that the copy is new enough for its ticket (see `freshness`). Here, `query` asks the cluster for
+//! its current revision, and the read is answered once the copy has reached that revision. While this node holds the
+//! leader's lease, no such query is needed.
 //!
 //! `step` handles one input. Whatever concerns a connection goes through `with`, which changes the connection and then
 //! executes its waiting requests (`advance`). At the end of the step, `flush` sends the replies, `renew` renews the
-//! clients' sessions, and `query` asks for a proof. A connection's field `listed` has the deadline and the size with
-//! which it is counted in `deadlines` and `bytes`. The *ensemble* is ZooKeeper's word for the cluster.
+//! clients' sessions, and `query` asks for a proof. The *ensemble* is ZooKeeper's word for the cluster.
 //!
 //! # Invariants
 //!
@@ -78,6 +78,8 @@ pub struct Gateway {
     waiting: BTreeSet<ConnectionId>,
     /// Connections that have changed in this step.
     touched: BTreeSet<ConnectionId>,
+    /// The next deadline of each connection. A connection's field `listed` has the deadline and the size with which it
+    /// is counted here and in `bytes`, so that `flush` can replace them.
     deadlines: BTreeSet<(Nanos, ConnectionId)>,
     /// The memory of all connections, in bytes.
     bytes: usize,
@@ -235,6 +237,8 @@ impl Gateway {
             let Some(frame) = take_frame(&mut connection.received, HELLO_MAX)? else { return Ok(()) };
             self.on_hello(id, connection, &frame)?;
         }
+
+        // Queue all complete requests. Pings are only counted, because their replies may overtake others.
         while let Some(frame) = self.take_request(connection)? {
             connection.traffic.received += 1;
             self.note_sign_of_life(connection);
@@ -336,6 +340,7 @@ impl Gateway {
                 self.counts.bytes_sent += connection.out.len() as u64;
                 self.effects.push(Effect::Send(id, std::mem::take(&mut connection.out).freeze()));
             }
+            // The driver stops reading from a connection while too many of its requests wait.
             if connection.is_full() != connection.is_paused {
                 connection.is_paused = !connection.is_paused;
                 self.effects.push(if connection.is_paused { Effect::Pause(id) } else { Effect::Resume(id) });

@@ -1,17 +1,20 @@
-//! One request to one node: its credentials, its time limit, and the meaning of a failure. The *share* of a node is the
-//! part of the request's time for which that node may search for the master, before the client tries another node.
+//! One request to one node: its credentials, its time limit, and the meaning of a failure.
 //!
-//! The client sends the share in the header `X-Timeout-Ms`, and waits a little longer, by the *margin*, so that the
-//! node's own error can arrive. In this file, `left` is the time that remains of the whole request.
+//! Suppose that a command has 30 s `left` for a request, and asks a node that is frozen or cut off from the master. It
+//! should try another node long before that time is up. So it gives the node only a *share* of the time, usually 3 s,
+//! and sends that in the header `X-Timeout-Ms`. The client itself waits a little longer, by a *margin* of at most 1 s,
+//! so that the node's own error can arrive. A `NodeFailure` then tells the caller whether another try makes sense.
 //!
-//! `ask` chooses the secret, `ask_at_best_address` chooses the address, and `exchange` sends the request and judges the
-//! response. The share depends on the request:
+//! The share depends on the request:
 //!
 //! * A request that is not safe to repeat cannot move to another node, so its node gets all the time but the margin.
-//! * A repeatable request gives its node half of the remaining time, and at most `share_max`. If the request is hedged,
-//!   no time is kept for other nodes.
-//! * If the client has `awaits_commit`, a repeatable write gives its node all the time but the margin, because a commit
-//!   may be slow. The client moves on earlier only if the node appears to have lost the master.
+//! * A repeatable request gives its node half of the remaining time, and at most `share_max`. If the request is
+//!   *hedged*, other nodes are asked concurrently, so the other half need not be kept for them.
+//! * If the client has the setting `awaits_commit`, a repeatable write gives its node all the time but the margin,
+//!   because a commit may be slow. The client moves on earlier only if the node appears to have lost the master.
+//!
+//! `ask` chooses the secret, `ask_at_best_address` chooses the address, and `exchange` sends the request and judges the
+//! response.
 
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
@@ -146,20 +149,16 @@ impl Cluster {
 
     /// Sends a request to a node at the address `at`, and reads the response.
     async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
-        // The node gives up on the cluster before this client gives up on the node, because the node's error says more
-        // than a missing response. A repeatable request does not stay with one node for long, as that node may be
-        // frozen.
+        // Divide the time, by the rules in the module's header.
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
-        // `share` is the time that the node gets, and `timeout` the time that this client waits for the node. `timeout`
-        // includes `request.wait`, for which a long poll asks the node to hold back its response.
+        // `timeout` is the time for which this client waits without progress. It includes `request.wait`, for which a
+        // long poll asks the node to hold back its response.
         let usable = if self.is_hedged { left - margin / 4 } else { left / 2 };
-        let share = if request.is_repeatable { usable.min(self.share_max) } else { left - margin };
-        let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
-        // A write that awaits its commit is the exception: the node gets all the remaining time. The client gives up
-        // earlier only if the transfer has stalled and the node also fails a read, which `unhealthy` waits for. That
-        // read uses another connection, so it does not count if the write has not even been delivered.
+        let usual_share = if request.is_repeatable { usable.min(self.share_max) } else { left - margin };
+        let timeout =
+            if request.is_repeatable { request.wait.saturating_add(usual_share + margin).min(left) } else { left };
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
-        let share = if awaits_commit { left - margin } else { share };
+        let share = if awaits_commit { left - margin } else { usual_share };
 
         // Prepare the message, and the ways to give up on it.
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
@@ -167,12 +166,16 @@ impl Cluster {
         let (uptime_at_request, connection) = (platform::uptime(), capture_connection(&mut message));
         let mut progress = ExchangeProgress::new(request.body.len());
         let late_error = |limit: Duration| {
+            // Once a connection exists, the request may have arrived.
             let sent = connection.connection_metadata().is_some();
             let is_unresolved = !sent && self.names.is_pending(at);
             let what = if is_unresolved { "no answer from the name server" } else { "no answer" };
             Unreached { is_late: true, is_unresolved, ..Unreached::new(format!("{what} within {limit:.1?}"), sent) }
         };
         let (begin, mut outage) = (Instant::now(), None);
+        // A stalled transfer ends the exchange only once this future has ended, too. Normally it ends immediately. For
+        // a write that awaits its commit, it ends when the node fails a read, whose error becomes `outage`. These reads
+        // use another connection, so it also ends if the write's own connection delivers nothing.
         let unhealthy = async {
             if awaits_commit {
                 let loss = tokio::time::timeout(left, self.wait_for_loss_of_master(node, timeout));
@@ -183,8 +186,8 @@ impl Cluster {
             }
         };
 
-        // Three things can end the exchange: the response; a stalled transfer; and, with `is_strict`, the end of the
-        // request's time, even if the transfer still makes progress.
+        // Three things can end the exchange: the response; a stalled transfer; and, if the client is strict about its
+        // timeout, the end of the request's time. Otherwise a slow transfer may continue while it makes progress.
         let answer = tokio::select! {
             biased;
             answer = self.transfer(message) => answer,
@@ -200,7 +203,8 @@ impl Cluster {
             }),
         };
 
-        // An exchange outlasts its limit by much only if this process was stopped, as by Ctrl-Z. No node is to blame.
+        // An exchange outlasts its limit by much only if this process was stopped, as by Ctrl-Z. No node is to blame
+        // for that, so the caller gets the time back in `gained`, together with the time of a slow transfer.
         let limit = if awaits_commit { left } else { timeout };
         let overrun = begin.elapsed().saturating_sub(limit.saturating_add(progress.gained()));
         let gained = progress.gained() + if overrun > TIMER_DELAY_MAX { overrun } else { Duration::ZERO };
@@ -272,12 +276,15 @@ impl Cluster {
         if let Some(value) = self.credentials.header(message.uri()) {
             message.headers_mut().insert(header::AUTHORIZATION, value);
         }
+        // The attempt inside which this process runs. Tasks that it submits become children of its task.
         if let Some(value) = &self.parent {
             message.headers_mut().insert(parent::HEADER, value.clone());
         }
+        // The id of the only cluster that may serve the request.
         if let Some(value) = &self.id {
             message.headers_mut().insert(crate::keys::kv::CLUSTER_ID, value.clone());
         }
+        // The distributed trace that the request joins.
         for (name, value) in self.span.iter().flat_map(Span::headers) {
             message.headers_mut().insert(name, value);
         }

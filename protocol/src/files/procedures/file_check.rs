@@ -1,8 +1,12 @@
-//! The comparison of some files on the disk with the records of their tasks. Needless files are deleted, evictable ones
-//! become spare, and the others enter the ledger.
+//! Compares some files on the disk with the records of their tasks, and decides what happens to each file.
 //!
-//! A *spare* file is in the directory from which any writer may evict files when the disk gets short. The *ledger* is
-//! the node's list of the files that it must keep, each with its *partner*, the place of its second copy.
+//! Suppose that a node has the outputs of three finished tasks:
+//!
+//! * The record of the first task has expired. Its file is needless, and is deleted.
+//! * The record of the second task allows eviction. Its file becomes *spare*: it moves to the directory from which any
+//!   writer may evict files when the disk gets short.
+//! * The result of the third task names its file. The file enters the *ledger*, the node's list of the files that it
+//!   must keep, each with its *partner*, the place of its second copy.
 //!
 //! A sweep of the disk and a repair each call this check for a batch of files. The check is a `Procedure`, which
 //! performs no I/O itself: it returns a request (`Next::Ask`), and `resume` gets the response. It passes the stages of
@@ -74,6 +78,7 @@ impl Procedure for FileCheck {
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         let (stage, next) = match (self.stage, response) {
             (CheckStage::Finding, Response::Files(found)) => {
+                // A needed output that is not on the disk may be lost.
                 cx.note_vanished(&self.ids, &found);
                 self.files = found;
                 (CheckStage::HashingLogs, Next::Ask(Request::Hash(self.new_logs(cx))))
@@ -89,6 +94,7 @@ impl Procedure for FileCheck {
             (CheckStage::ReadingRecords, Response::Records(records)) => {
                 self.records = records;
                 self.files.clone().into_iter().for_each(|file| self.compare_with_record(file, cx));
+                // The stage stays the same for its second read.
                 let tasks = self.unmatched.iter().map(|file| file.id.task()).collect();
                 (CheckStage::ReadingRecords, Next::Ask(Request::ReadResults(tasks)))
             }
@@ -133,6 +139,7 @@ impl FileCheck {
     /// needless. Only the result of a finished task says which outputs are needed, so an output that was not compared
     /// with the result yet goes to `unmatched`.
     fn compare_with_record(&mut self, file: DiskFile, cx: &mut StepContext<'_>) {
+        // For an upload, this is the id of the upload, which comes from the same sequence as the ids of tasks.
         let task = file.id.task();
         match file.id.kind {
             FileKind::Log if cx.erasures.contains(task) => self.needless.push(file.id),
@@ -145,9 +152,10 @@ impl FileCheck {
             },
             _ => match self.records.tasks.get(&task) {
                 None => self.needless.push(file.id),
-                // The file stays on the disk, but needs no partner. If the task is waiting, the file is from an earlier
-                // attempt.
+                // The file stays on the disk, but needs no partner, so `release` takes it out of the ledger. If the
+                // task is waiting, the file is from an earlier attempt.
                 Some(record) if record.is_evictable || record.stage == TaskStage::Pending => cx.ledger.release(file.id),
+                // `is_in_result` is true if an earlier check has already found the file in the result.
                 Some(record) if record.stage.is_final() && !cx.ledger.is_in_result(file.id) => {
                     self.unmatched.push(file);
                 }
@@ -213,9 +221,11 @@ impl FileCheck {
         let was_spare = file.dir == OutputDir::Spare;
         let (is_evictable, regular_dir) = match file.id.kind {
             FileKind::Log => return None,
+            // A cached upload stays spare until it enters the ledger.
             FileKind::Upload => (was_spare && cx.ledger.file(file.id).is_none(), OutputDir::Copies),
             _ => (self.records.tasks.get(&file.id.task())?.is_evictable, OutputDir::Own),
         };
+        // A file that the output store has (`is_stored`) is spare, too.
         let is_spare = is_evictable
             || cx.ledger.is_stored(file.id)
             || (self.occasion == Occasion::Shortage && mutants::is_on(Bug::EvictsOnlyCopies));

@@ -29,6 +29,7 @@ def successor(name: str, annotated: Sequence[type]) -> type | None:
     module, _, path = name.partition(":")
     for classes in (annotated, _subclasses(annotated)):
         if found := {cls for cls in classes if cls.__qualname__ == path}:
+            # The class has certainly left its old module if that module is imported and lacks it, or does not exist.
             return found.pop() if len(found) == 1 and (is_imported(name) or not _spec_of(module)) else None
     return None
 
@@ -40,22 +41,30 @@ def moved_errors(name: str) -> list[type]:
     counts as moved only if its old module has stopped defining it, and it never moves out of an installed package.
     """
     module, _, path = name.partition(":")
+
+    # Find the importable exception classes with this qualified name, outside the standard library.
     classes: list[type] = [BaseException]
     for cls in classes:  # The list grows during the loop.
         classes += type.__subclasses__(cls)
     found = [cls for cls in dict.fromkeys(classes) if cls.__qualname__ == path and imported_class(name_of(cls)) is cls]
     found = [cls for cls in found if not _is_standard(cls.__module__)]
+
+    # If the old module does not exist, the class has moved. If its source may still define the class, it has not.
     if not found or not (spec := _spec_of(module)):
         return found
     if _may_define(spec, path.partition(".")[0]):
         return []
-    # A library may give its classes the name of a module that only imports them.
+    # A library may give its classes the name of a module that only imports them, so its source proves no move. A class
+    # of an installed package is therefore only searched within that package.
     is_installed = _is_standard(module) or re.search(r"(site|dist)-packages", spec.origin or "")
     return [cls for cls in found if not is_installed or cls.__module__.partition(".")[0] == module.partition(".")[0]]
 
 
 def with_namesakes(sent: Iterable[type], annotated: Sequence[type]) -> list[type]:
-    """Return the sent classes whose qualified name also belongs to a base, an annotated class or its subclass."""
+    """Return the sent classes that a receiver could confuse with another class of the same qualified name.
+
+    That other class is one of their bases, an annotated class, or a subclass of an annotated class.
+    """
     others = {*annotated, *_subclasses(annotated)}
     return [
         cls

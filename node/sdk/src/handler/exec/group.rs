@@ -4,14 +4,13 @@
 //! decides what happens to such processes. `tee` is a *filter*: it reads from a pipe, and may still have output to
 //! write, so it gets more time to finish. The invariants are in the documentation of the module `exec`.
 //!
-//! The command's own process is called the *child*, and the field `leader` controls it. `work` runs a command from its
-//! start to its end. It reads the output while `supervise` waits for one of two ends: the child exits, and
-//! `handle_leftovers` deals with the remaining processes; or a stop is requested, and `terminate` and `kill` end all.
+//! The command's own process is called the *child*. `work` runs a command from its start to its end. It reads the
+//! output while `supervise` waits for one of two ends:
 //!
-//! `leader.ended()` waits for the child alone. The other methods of `leader` cover all processes of the command:
-//! `runs()` is true if one may still run, `member()` returns one that is known to run, and `kill()` kills them and
-//! returns true if some may not have ended yet. `mark()` is a number that all of them inherit, and by which they can be
-//! found. A `Cut` says what is missing from the captured output, such as a stream that was not read to its end.
+//! * The child exits. `handle_leftovers` then gives the remaining processes a moment, and kills them.
+//! * A stop is requested. `terminate` then sends SIGTERM to all processes, and `kill` follows after the grace period.
+//!
+//! A `Cut` in the result says what is missing from the captured output, such as a stream that was not read to its end.
 
 use std::future::Future;
 use std::io::PipeWriter;
@@ -38,7 +37,12 @@ use crate::handler::task_logs::AttemptLog;
 
 /// A command's own process (the child), and all processes that it has started.
 pub(super) struct ProcessGroup {
-    /// The child, through which all processes of the command are found and signalled.
+    /// The child, through which all processes of the command are found and signalled:
+    ///
+    /// * `ended()` waits for the child alone.
+    /// * `runs()` is true if any of the processes may still run, and `member()` returns one that is known to run.
+    /// * `kill()` kills them all, and returns true if some may not have ended yet.
+    /// * `mark()` is a number that all of them inherit, and by which they can be found.
     pub(super) leader: GroupLeader,
     pub(super) background: Background,
     /// The working directory. If it is temporary, it exists as long as the group.
@@ -198,6 +202,7 @@ impl ProcessGroup {
                 }
             }
         };
+        // The input is written alongside, because the child may never read it.
         let end = tokio::select! {
             end = end => end,
             never = write_input => never,
@@ -224,6 +229,7 @@ impl ProcessGroup {
         let all_exited = tokio::select! {
             biased;
             is_in_time = self.give_leftovers_time(open) => is_in_time,
+            // A stop request shortens the wait to its grace period. The command still counts as having exited.
             () = stop.then(|(_, grace)| sleep(grace)) => false,
         };
         // Check before sending the signal, because a killed process may disappear immediately.

@@ -9,6 +9,10 @@
 //! above. A closing task reserves it for undo tasks (W11 in `docs/internals/rules.md`), and the run of a schedule
 //! reserves it for itself (W13). Higher ranks sort first, so a task that a reservation excludes never blocks a task
 //! that the reservation allows.
+//!
+//! `Permits` has three indexes for keys: `keyed` has the waiting tasks of each key in their order, `busy` has the keys
+//! in use, and `reserved` has the reservations. `change_key` wraps a change to them, and compares `next_for_key` before
+//! and after it.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -32,7 +36,8 @@ impl Permits {
         self.tasks.get(&id).filter(|task| task.rank == KeyRank::Plain)?.one_per.as_deref()
     }
 
-    /// Lets a running task reserve its key until it finishes. It is in no line, so its rank can safely change.
+    /// Lets the run of a schedule that has begun its steps reserve its key until it finishes. The task is running, and
+    /// so is in no line whose order a new rank could break.
     pub(in crate::tasks) fn keep_key(&mut self, id: TaskId) {
         self.edit(id, |task| task.rank = KeyRank::Begun);
         self.reserve(id, KeyRank::Begun, true);
@@ -64,9 +69,11 @@ impl Permits {
         change(self);
         let after = self.next_for_key(key);
         if before != after {
+            // The task that was next leaves the lines of its limits, and the task that is next now joins them.
             before.into_iter().for_each(|place| self.set_waiting(place, false));
             after.into_iter().for_each(|place| self.set_waiting(place, true));
         }
+        // Note whether the first waiting task takes precedence over a task that has the key, but no worker yet.
         self.review_key_priority(key);
     }
 
@@ -89,7 +96,7 @@ impl Permits {
     }
 }
 
-/// Returns the first of the tasks in line with a key.
+/// Returns the first of the tasks that wait for a key: by rank, then by priority, and then by age.
 pub(super) fn first_of_key(keyed: &OrdSet<(Arc<str>, KeyPosition)>, key: &Arc<str>) -> Option<KeyPosition> {
     let begin = (key.clone(), (Reverse((KeyRank::Undoing, i32::MAX)), TaskId(0)));
     keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)

@@ -1,22 +1,23 @@
-//! Standby: an admitted task that finds no worker leaves its permits to other tasks (M15 in `docs/internals/rules.md`).
+//! Standby: a task that has its permits but finds no worker leaves them to other tasks (M15 in
+//! `docs/internals/rules.md`).
 //!
-//! Suppose that a GPU task has the only permit of the limit `api`, but all GPUs are busy. A CPU task behind it could
-//! start immediately, and should get the permit meanwhile. The GPU task is *admitted*: it has its permits and waits for
-//! a worker. The CPU task is in the limit's *line*, the queue of the tasks that wait for its permits.
+//! A task that names limits first waits in the *line* of each limit, the queue for its permits. It is then *admitted*:
+//! it has its permits, and waits for a worker. Suppose that an admitted GPU task has the only permit of the limit
+//! `api`, but all GPUs are busy. A CPU task in the line could start immediately, and should get the permit meanwhile:
 //!
-//! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks do not all need the same
-//!    workers. Waiting tasks with the same limits and the same workers form a *lane* (see `lanes`).
-//! 2. If the master has no worker for an admitted task of such a limit, it *passes over* the task. The task is then on
-//!    **standby**: it keeps its `one_per` key, its position in the master's queue and its reserved resources, but no
-//!    permit.
-//! 3. When the master grants such a task, it takes free permits, or else the permits of the last admitted tasks, unless
-//!    those have a higher priority.
-//! 4. If there are none, the grant is refused, and the task goes to the front of its lines. It also tries to *claim*
-//!    its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over again.
-//!    The master reserves the resources for it, so that it can use its next permits immediately.
+//! 1. `review_contest` marks `api` as **contested**: it has no spare permit, and its admitted and waiting tasks do not
+//!    all need the same workers. The master reads the contested limits from `Contests`.
+//! 2. The master finds no worker for the GPU task, and passes over it. `put_on_standby` puts it on **standby**: it
+//!    keeps its `one_per` key, its position in the master's queue and its reserved resources, but no permit.
+//! 3. When a GPU is free, the master grants the task. In `end_standby`, it takes free permits, or else the permits of
+//!    the last admitted tasks, unless those have a higher priority. These tasks are *recalled* to the lines.
+//! 4. If it gets no permits, the grant is refused, and the task goes to the front of its lines. It also tries to
+//!    *claim* its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over
+//!    again. The master reserves the resources for it, so that it can use its next permits immediately.
 //!
-//! The `names` of a task are the names of its limits, and its `need` says which workers can run it. To *recall* an
-//! admitted task is to take its permits back, and a *collector* is a task that gathers the permits of several limits.
+//! The `names` of a task are the names of its limits, and its `need` says which workers can run it. A `LinePosition`
+//! identifies a task, and sorts in the order of the lines. The fields `recalls.by_limit` and `recalls.by_need` of
+//! `Permits` index the admitted tasks; the second one also has the tasks on standby.
 //!
 //! # Invariants
 //!
@@ -35,11 +36,12 @@ use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
-/// The tasks on standby, and the facts that decide about further ones.
+/// The tasks on standby, and the limits at which further tasks may go on standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standby {
     /// The tasks on standby, by limit.
     pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
+    /// The names of the contested limits.
     contested: OrdSet<Arc<str>>,
 }
 
@@ -50,6 +52,7 @@ pub(in crate::tasks) struct Contests {
     limits: OrdSet<Arc<str>>,
     /// The admitted tasks, by limit.
     admitted: OrdSet<(Arc<str>, LinePosition)>,
+    /// For each claimed limit, the task that has the claim.
     claims: LimitClaims,
     /// The tasks that wait for permits, by limit.
     lines: OrdSet<(Arc<str>, LinePosition)>,
@@ -63,8 +66,8 @@ impl Contests {
         self.limits.iter().flat_map(|name| without_claim(&self.admitted, &self.claims, name)).map(|place| place.task)
     }
 
-    /// Returns true if a task has a claim, is first in a line, and does not wait for a rate, whose window can last a
-    /// day.
+    /// Returns true if a task gets the next free permits, so that the master should keep resources for it. It must have
+    /// a claim and be first in that line. It must not wait for a rate limit, because that wait can last a day.
     pub(in crate::tasks) fn is_next(&self, id: TaskId, names: &[Arc<str>]) -> bool {
         let leads = |name: &Arc<str>| first(&self.lines, name).is_some_and(|head| head.task == id);
         names.iter().any(|name| self.claims.get(name) == Some(&id) && leads(name))
@@ -76,6 +79,7 @@ impl Permits {
     /// Returns a cheap copy of the contested and the claimed limits, if there are any.
     pub(in crate::tasks) fn contests(&self) -> Option<Arc<Contests>> {
         let (contested, claims) = (&self.standby.contested, &self.claims);
+        // Cluster versions before 9 have no standby.
         (!(contested.is_empty() && claims.is_empty()) && self.version >= Version::V9).then(|| {
             let (admitted, lines, used_up) = (self.recalls.by_limit.clone(), self.lines.clone(), self.used_up.clone());
             Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone(), lines, used_up })
@@ -107,6 +111,8 @@ impl Permits {
             }
             return refused;
         }
+
+        // At each limit without a spare permit, an admitted task returns its permits and joins the line again.
         let mut recalled = Vec::new();
         for name in &task.names {
             if let Some(other) = self.task_to_displace(name, place) {
@@ -131,6 +137,8 @@ impl Permits {
     /// Adds a task to the indexes of the tasks on standby, or removes it.
     pub(super) fn set_standby(&mut self, id: TaskId, task: &LimitedTask, is_on_standby: bool) {
         let place = task.position(id);
+        // The task keeps its `one_per` key in use. Its lane, the tasks with the same limits and the same need, is
+        // closed meanwhile, because they would find no worker either.
         self.set_busy(id, task, is_on_standby);
         self.set_lane_standby(place, is_on_standby);
         for name in &task.names {
@@ -140,19 +148,22 @@ impl Permits {
 
     /// Records whether a limit is contested.
     pub(super) fn review_contest(&mut self, name: &Arc<str>) {
+        // `queued` counts the tasks that have a permit and still wait for a worker.
         let has_admitted = self.accounts.get(name).is_some_and(|account| account.queued > 0);
         let is_contested = has_admitted && !self.has_spare(name) && self.has_rivals(name);
         set_membership(&mut self.standby.contested, name, is_contested);
     }
 
-    /// Returns true if the tasks of a limit belong to different lanes, so that a task in line may find a worker
-    /// although an admitted task finds none. It is enough to look at the first and the last admitted task, because the
-    /// others take their places as they start.
+    /// Returns true if a task in the line of a limit may find a worker although an admitted task finds none. That is so
+    /// if they belong to different *lanes*, the groups of tasks with the same limits and the same need (see `lanes`).
+    /// It is enough to look at the first and the last admitted task, because the others take their places as they
+    /// start.
     fn has_rivals(&self, name: &Arc<str>) -> bool {
         let Some((admitted, _)) = self.admitted_without_claim(name).next().zip(first(&self.lines, name)) else {
             return false;
         };
         let lane = self.lane_of(admitted);
+        // `heads` has one waiting task of each open lane, so if there are two, one of them differs from `lane`.
         let mut others = self.lanes.heads(name).take(2).chain(self.admitted_without_claim(name).next_back());
         lane.is_none() || others.any(|other| self.lane_of(other) != lane)
     }
@@ -161,7 +172,8 @@ impl Permits {
     fn is_available(&self, name: &Arc<str>, standby: LinePosition) -> bool {
         let (account, freed) = (self.accounts[name], u64::from(self.task_to_displace(name, standby).is_some()));
         let after_recall = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
-        // The task needs one permit in addition to any that the limit keeps for a collector.
+        // The limit may keep a permit for a collector, a task in line that gathers the permits of several limits. This
+        // task needs one in addition.
         after_recall.has_room_for(self.kept_for_collector(name) + 1)
     }
 
@@ -169,6 +181,7 @@ impl Permits {
     /// the last admitted task without a claim, unless its priority is higher.
     fn task_to_displace(&self, name: &Arc<str>, standby: LinePosition) -> Option<TaskId> {
         let last = self.admitted_without_claim(name).next_back()?;
+        // `priority` is wrapped in `Reverse`, so `.0` is the plain priority.
         (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
     }
 
