@@ -1,9 +1,13 @@
 //! The handlers for other nodes' requests about files. The state machine decides which files this node accepts and
 //! confirms.
 //!
-//! A node that holds the second copy of a file is the sender's *partner* for that file. Each request has an `Intent`:
-//! `Look` only counts copies, `Pair` makes the two nodes partners, and `Leave` comes from a node that hands over its
-//! files, which may then have any size. `caller.is_member` is false for a worker that has joined with a token.
+//! Suppose that a command on node A has written a large output. A sends it to this node part by part (`answer_put`), so
+//! that the file survives the loss of A. This node is then A's *partner* for that file. Nodes also ask which of their
+//! files this node has (`answer_have`).
+//!
+//! Both requests state an `Intent`: `Look` only counts copies, `Pair` makes the two nodes partners, and `Leave` comes
+//! from a node that hands over its files, which may then have any size. A caller with `is_member` knows the cluster's
+//! secret, and is trusted. Any other caller is a worker that has joined with a token.
 //!
 //! The state machine is the one in `protocol::files`. `self.machine()` gives direct access to it, `self.step` sends it
 //! an input, and `self.call` sends an input and waits for the response.
@@ -58,6 +62,7 @@ impl Files {
         }
     }
 
+    /// Stores one part of a file. The response is `Taken` if more parts must follow, and `Held` after the last one.
     async fn answer_put(
         &self,
         caller: FileCaller,
@@ -66,10 +71,13 @@ impl Files {
         intent: Intent,
         (offset, part): (u64, Bytes),
     ) -> Result<FileAnswer, String> {
+        // The state machine may refuse the file, for example because it is too large or this node is leaving.
         self.machine().admit(self, file, intent)?;
         if !self.foreign_attempts(caller, &[file]).await?.is_empty() {
             return Err(format!("the attempt {} has not run on the sender", file.id.attempt));
         }
+
+        // Only a limited number of parts are written concurrently.
         let Ok(permit) = timeout(DISK_WAIT, self.incoming_writes.acquire()).await else {
             return Ok(FileAnswer::Busy);
         };
@@ -79,6 +87,7 @@ impl Files {
         let received =
             self.on_disk(move |disk| disk.receive(caller.node, file, age, storage_intent, offset, &part)).await;
         drop(permit);
+
         match received {
             // `receive` returns true when the file is complete.
             Ok(false) => Ok(FileAnswer::Taken),
@@ -92,6 +101,7 @@ impl Files {
         }
     }
 
+    /// Returns the location of each of these files at this node, in the same order.
     async fn answer_have(
         &self,
         caller: FileCaller,

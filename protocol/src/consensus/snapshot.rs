@@ -9,9 +9,8 @@
 //! staged, the follower writes the installation to disk as one *batch* of writes (`on_staged`). When that batch is
 //! durable, the snapshot replaces the state (`note_installed`).
 //!
-//! Among the fields of `Consensus`, `confs` has the configurations of voters, each with the index at which it begins.
-//! `hard` is the persisted epoch and vote, and `pending` has the batches that are not durable yet. A message with
-//! `after` is sent only when that batch is durable. Each `is_on(Bug::…)` is a deliberate bug that only tests switch on.
+//! A message with `after` is sent only when that batch is durable. `hard` is this node's persisted epoch and vote, and
+//! `hard_pending` returns the batch that is still writing them, if there is one.
 //!
 //! # Invariants
 //!
@@ -54,6 +53,7 @@ impl Consensus {
     pub fn snap_meta(&self) -> Option<SnapMeta> {
         let at = if is_on(Bug::NamesCommit) { self.commit.index } else { self.applied };
         let (last, time) = (self.log.id_at(at)?, self.log.time_at(at)?);
+        // `confs` has the configurations of voters, each with the index at which it begins.
         let conf = self.confs.iter().rev().find(|(since, _)| *since <= at).map(|(_, conf)| conf.clone())?;
         Some(SnapMeta { last, time, conf })
     }
@@ -125,8 +125,11 @@ impl Consensus {
         if !self.hear(from, epoch, effects) {
             return;
         }
+
+        // A snapshot covers only committed entries. So this node must not vote for a candidate that lacks them.
         self.note_committed(meta.last);
         if meta.last.index > self.commit.index {
+            // `on_staged` responds to this announcement when the image has arrived.
             self.fetching = Some((from, epoch, sent));
             return effects.push(Effect::Fetch { from, meta });
         }
@@ -154,6 +157,7 @@ impl Consensus {
         if !is_follower || !is_ahead || !is_sound(&meta) || self.installing.is_some() {
             return;
         }
+
         // The entries after the snapshot are kept only if this log has the snapshot's last entry. Otherwise they may
         // conflict with it.
         let mut keeps_suffix = self.log.id_at(meta.last.index) == Some(meta.last);
@@ -161,16 +165,22 @@ impl Consensus {
             keeps_suffix |= self.log.last().index > meta.last.index;
         }
         keeps_suffix &= !is_on(Bug::DropsSuffix);
+
+        // Add the installation to the current batch of writes.
         self.role = Role::Follower;
         self.batch(effects).install = Some(Box::new(meta.clone()));
-        // A pending batch's `last` is the index up to which the log is durable once that batch is. Earlier batches are
-        // capped at the applied index, so only the installation's batch makes the rest of the log count as durable.
-        let held = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
-        let last = if keeps_suffix { held.max(meta.last.index) } else { meta.last.index };
+
+        // `pending` has the batches that are not durable yet. When one becomes durable, the log counts as durable up to
+        // its `last`. But an earlier batch may write entries that the snapshot replaces. So those batches are capped at
+        // the applied index, and only the installation's batch makes the rest of the log count as durable.
+        let written = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
+        let last = if keeps_suffix { written.max(meta.last.index) } else { meta.last.index };
         for batch in &mut self.pending {
             batch.last = batch.last.min(self.applied);
         }
         self.pending.back_mut().expect("the batch was just opened").last = last;
+
+        // Replace the log in memory. Rebuild the configurations from the snapshot and the entries that were kept.
         self.log.install(meta.last, meta.time, keeps_suffix, self.applied.min(self.log.durable()));
         if !is_on(Bug::ForgetsConfs) {
             self.confs = vec![(meta.last.index, meta.conf.clone())];
@@ -181,6 +191,7 @@ impl Consensus {
             }
         }
         self.commit = meta.last;
+
         // Tell the leader that has announced the snapshot, if it still leads. The reply waits until the batch is
         // durable.
         let announcement =

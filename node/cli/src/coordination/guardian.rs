@@ -15,8 +15,9 @@
 //! `tenure lock`. `run` and the functions after it run in the guardian.
 //!
 //! A node *watches* the processes of a session on its own machine, so that it can end the session as soon as they have
-//! all ended. A *sentinel* is a process that the node watches in place of many guardians (see `sentinel`). A *filter*
-//! is a process of the command that reads from a pipe, such as `tee` (see `descendants`).
+//! all ended. `tenure shards` runs one command for each shard, and so has many guardians. The node watches a single
+//! *sentinel* process in their place, to which each guardian holds a pipe as its stdin. The flag `keep_stdin` therefore
+//! marks the command of a shard.
 //!
 //! # Invariants
 //!
@@ -135,7 +136,10 @@ impl GuardedCommand {
         watch: GuardianWatch<'_>,
     ) -> Result<Self, Diagnostic> {
         let failed = |error: std::io::Error| internal_error(&format!("cannot start a process: {error}"));
+        // If the guardian is killed, this process must adopt the processes of the command, so that it can kill them.
         let adoption = OrphanAdoption::request().map_err(failed)?;
+
+        // Listen on a socket, and run this program again as the guardian.
         let (name, _directory) = socket_name().map_err(failed)?;
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
         let mut launcher = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
@@ -156,6 +160,8 @@ impl GuardedCommand {
         let id = guardian
             .id()
             .ok_or_else(|| internal_error("the process that supervises the command ended before it was ready"))?;
+
+        // Wait until the guardian connects.
         let connection = tokio::time::timeout(START_TIMEOUT, accept_guardian(listener, id));
         let link = tokio::select! {
             link = connection => link
@@ -167,6 +173,8 @@ impl GuardedCommand {
                 return Err(internal_error(&why));
             }
         };
+
+        // Tell the node to watch the guardian, too. Only then may the command start.
         if let GuardianWatch::Direct(Some(watched)) = watch {
             // A node that does not get this message does not watch this process either.
             let _ = watched.together_with(id);
@@ -175,6 +183,7 @@ impl GuardedCommand {
             Ok((link, command)) => {
                 Ok(Self { guardian, link: Some(link), command, descendants: adoption.descendants_of(command) })
             }
+            // The guardian has refused to start the command, because the lock was about to expire.
             Err(error) if guardian.wait().await.map_err(failed)?.code() == Some(Exit::LOST.0.into()) => {
                 tracing::debug!(%error, "the guardian did not start the command");
                 Err(Diagnostic::new(Code::Lost, "the lock or other primitive was lost before the command could start"))
@@ -226,8 +235,9 @@ impl GuardedCommand {
         }
     }
 
-    /// Sends a signal to the command's process group, and spares the filters of its output. Unless the command may use
-    /// a terminal, SIGTERM also reaches its programs in other process groups.
+    /// Sends a signal to the command's process group. It spares the *filters*, processes such as `tee` that read the
+    /// command's output from a pipe. Unless the command may use a terminal, SIGTERM also reaches its programs in other
+    /// process groups.
     pub(crate) fn signal_all(&self, signal: Signal) {
         if let Some(guardian) = self.guardian.id() {
             ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).signal(self.command, signal);
@@ -372,6 +382,7 @@ fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: 
         queue_stderr();
         Output::new(Format::Table, Color::Never, false, false).warning(text);
     };
+    // A filter is a process such as `tee` that reads the command's output, and may need time to write the rest.
     if code == 0 {
         // `keep_stdin` is set only for the commands of shards.
         if !descendants.linger() && args.keep_stdin {
@@ -403,7 +414,7 @@ struct CommandDeadline {
 }
 
 impl CommandDeadline {
-    /// Returns the time until the next check under this policy. Fails if the work must stop immediately.
+    /// Returns the time until the clock must be checked again. Fails if the lock expires within the policy's `margin`.
     fn time_until_check(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
         let now = actors::now();
         policy.step(Validity::Until(self.until), now).map(|next_check| next_check.since(now))
@@ -424,6 +435,7 @@ impl CommandDeadline {
             if link.set_read_timeout(Some(next_check)).is_err() {
                 return;
             }
+            // Wait for a new expiry until the next check. Any other result means that the parent has closed the socket.
             let mut until = [0; 8];
             match link.read(&mut until) {
                 Ok(8) => self.until = Nanos(u64::from_be_bytes(until)),
@@ -454,6 +466,7 @@ fn wait_for_exit_code(command: Pid) -> u8 {
 /// Returns a new name for the socket to a guardian. If the system needs a file for it, also returns its private
 /// directory.
 fn socket_name() -> std::io::Result<(OsString, Option<TempDir>)> {
+    // Linux has abstract sockets, which need no file. `is_portable` is true if the fallback for other systems is used.
     if !platform::is_portable() {
         return Ok((format!("tenure-guardian-{:032x}", rand::random::<u128>()).into(), None));
     }

@@ -81,6 +81,13 @@ pub struct Preview {
 }
 
 /// Returns the preview of the replays of these tasks.
+///
+/// Suppose that a workflow has run the steps `reserve`, `charge` and `notify`, and that `reserve` was undone after a
+/// failure. A replay runs `reserve` again, and therefore the later steps, too. So the customer would be charged twice,
+/// and the preview lists `charge` as repeated. The operator can then keep that step by naming it in `kept_steps`.
+///
+/// The cluster has already marked in each `StepRecord` what a plain replay would do with the step. This function only
+/// combines these marks with the operator's `from_step` and `kept_steps`.
 pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySettings) -> Result<Preview, Error> {
     let mut preview = Preview::default();
     // Only workflows are examined that have no replay yet and are not children of another task.
@@ -98,22 +105,24 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
             Vec::from_iter(steps.iter().filter(|step| keeps_its_work(step) && is_kept_by_default(step)));
 
         for step in &steps {
+            // A `Run` step runs the application's code, and can be kept only if that code has returned a value.
             let can_be_kept = step.kind != StepKind::Run || matches!(step.outcome, Some(StepOutcome::Value(_)));
             let is_kept_by_name = can_be_kept && wanted.kept_steps.contains(&step.name);
-            // `Joined` is the outcome of a step with children. If the operator keeps such a step, its failed children
-            // still run again. `is_discarded_failure` marks a failed step that every replay repeats.
-            let is_continued_by_name =
-                is_kept_by_name && matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
-            let retries_failure = step.is_discarded_failure || is_continued_by_name;
+
+            // The replay retries a failure in two cases. The cluster may have marked it as one that every replay
+            // discards. Or the operator keeps a step with children (`Joined`), whose failed children then run again.
+            let has_failed_children = matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
+            let retries_failure = step.is_discarded_failure || (is_kept_by_name && has_failed_children);
 
             let mut note_repeated = |name: &String, is_in_child: bool| {
                 preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
             };
-            // `is_repeated_by_replay` marks a step that was not undone, but runs again because another step was undone.
-            // In the `else` branch, the replay continues the step, and may repeat steps inside its children.
+            let has_work_left = retries_failure || step.outcome.is_none();
             if step.is_repeated_by_replay && !is_kept_by_name {
+                // The step was not undone, but runs again because another step was, like `charge` in the example.
                 note_repeated(&step.name, false);
-            } else if (retries_failure || step.outcome.is_none()) && (is_kept_by_name || is_before_rerun(step)) {
+            } else if has_work_left && (is_kept_by_name || is_before_rerun(step)) {
+                // The replay continues the step's children, which may repeat some of their own steps and keep others.
                 step.repeated_in_children.iter().for_each(|path| note_repeated(path, true));
                 preview.kept_in_children.extend(step.kept_in_children.iter().cloned());
             }
@@ -127,7 +136,8 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
     Ok(preview)
 }
 
-/// Returns true if a step has finished work that was not undone, and does not follow an undone step.
+/// Returns true if a step has finished work that was not undone, and does not follow an undone step. Sleeps and waits
+/// do no work. Nor does a *patch*, a step whose value only selects a version of the code.
 fn keeps_its_work(step: &StepRecord) -> bool {
     let has_finished_work = match step.outcome {
         Some(StepOutcome::Value(_)) => step.kind == StepKind::Run && !step.is_patch,
@@ -178,6 +188,7 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
     request.kept_steps.clone_from(&wanted.kept_steps);
     (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace_headers).unwrap_or_default();
+    // If a handler makes this call, `holder` is the handler's attempt.
     (request.parent, request.prefix) = (client.slot.holder(), client.backend().name_prefix().to_owned());
     request
 }

@@ -1,13 +1,15 @@
-//! The registration of an external worker at this node, the renewal of its lease, and its removal. Each request of the
-//! worker is a *sign of life*, which renews the lease.
+//! The registration of an external worker at this node, the renewal of its lease, and its removal.
 //!
-//! A worker's *defaults* are its retry settings and time limits for each task type. Its secret id identifies it in its
-//! requests, and its public id names it in the cluster.
+//! Suppose that a Python program registers for the task type `resize`. `register` checks its offer, adds it to the
+//! table, and returns a secret id for its later requests. The cluster knows it by a public id (`worker_id`). Each
+//! request is a *sign of life*, which renews the worker's lease (`renew`). If the requests stop, the worker is removed.
 //!
-//! A worker normally has a session in the cluster, and can *move* to another node with its running attempts. Its *stay*
-//! is the time for which it is connected to one node. An `Address` identifies a stay by the public id and the number of
-//! moves. In cluster version 3, a worker has no session, and its slots are offered as a part of the node's own slots, a
-//! *share*.
+//! If its node fails, the program can *move*: it registers at another node with the same secret id, and brings its
+//! running attempts along. Its time at one node is a *stay*. An `Address` identifies a stay by the public id and the
+//! number of moves.
+//!
+//! In cluster version 3, a worker has no session of its own and no stay. Its slots are offered as a part of the node's
+//! own slots, and it is called a *share*.
 //!
 //! The lease is decided by the node's worker state machine. `tell` sends an input to that machine, and `hear` handles
 //! its events. For example, `record_sign_of_life` sends `Heard(7)` for the seventh request of a worker, and
@@ -37,7 +39,9 @@ pub(crate) struct RegistrationRequest {
     /// Its name, slots, kinds, labels and resources.
     pub(crate) offer: WorkerOffer,
     pub(crate) gpu_ids: Vec<String>,
+    /// Its retry settings and time limits for each task type.
     pub(crate) defaults: KindDefaults,
+    /// Facts about the program itself, such as the time for which it may be silent.
     pub(crate) program: Program,
     /// False in cluster version 3, where it becomes a share of the node.
     pub(crate) gets_session: bool,
@@ -53,6 +57,7 @@ pub(crate) struct Move {
     pub(crate) id: String,
     /// The number of its moves. A higher number supersedes an earlier stay.
     pub(crate) moves: Incarnation,
+    /// Its session and its running attempts, for the state machine.
     pub(crate) moved: Moved,
     /// The time for which each of its attempts has run.
     pub(crate) ran: BTreeMap<Fence, Duration>,
@@ -323,6 +328,7 @@ impl HttpWorkers {
         let time_left =
             || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
         let ended = async {
+            // With a session, the wait ends at a refusal, or when the stay is removed and its sender is dropped.
             if let Some(mut renewals) = renewals {
                 return drop(renewals.wait_for(Result::is_err).await);
             }
@@ -346,7 +352,12 @@ impl SignOfLife {
     async fn await_renewal(self, id: &str) -> Result<Duration, Diagnostic> {
         let Some((number, mut renewed)) = self.awaited else { return Ok(self.ttl) };
         // Waits until this sign of life or a later one has renewed the lease, or until the worker is refused.
-        let answer = renewed.wait_for(|renewed| !renewed.as_ref().is_ok_and(|&last| last < number)).await;
+        let is_decided = |renewal: &Result<u64, Refused>| match renewal {
+            Ok(last) => *last >= number,
+            Err(_) => true,
+        };
+        let answer = renewed.wait_for(is_decided).await;
+        // The outer error means that the stay was removed, and the inner one is the cluster's refusal.
         match answer.as_deref() {
             Ok(Ok(_)) => Ok(self.ttl),
             Ok(Err(Refused::SessionExpired)) | Err(_) => Err(unknown(id)),

@@ -101,14 +101,18 @@ impl Replica {
     /// Continues with the result of an errand.
     pub(super) fn on_applied(&mut self, now: Nanos, applied: Box<AppliedEntry>, effects: &mut Effects) {
         let reads = mem::take(&mut self.heavy.reads);
+        // The tick makes consensus report the heavy entry as committed again. The code that applies entries then finds
+        // this result with `take_applied`, and calls `adopt_applied` instead of applying the entry.
         self.heavy.applied = Some(applied);
         self.consensus.resume_applying();
         self.step_consensus(now, consensus::Input::Tick, effects);
+
         for context in reads {
             let Some(question) = self.reads.get(&context) else { continue };
             // Repeat the read that has waited for the heavy entry. A leader proposes little while applying is paused,
             // so it soon catches up. A follower that is behind another heavy entry might hold the read again and again,
             // so it refuses the read, and the client tries elsewhere.
+            // `reads_here` is true if a follower may answer this query from its own state.
             let has_caught_up = !self.consensus.is_applying_paused();
             if self.consensus.role() == Role::Leader || (has_caught_up && self.reads_here(&question.query)) {
                 self.step_consensus(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
@@ -121,19 +125,28 @@ impl Replica {
     /// Replaces the state with the one after this entry, and notifies the clients and the master.
     pub(super) fn adopt_applied(&mut self, entry: &Entry, mut applied: Box<AppliedEntry>, effects: &mut Effects) {
         assert_eq!(applied.id, entry.id, "the state has moved on during an errand");
+
+        // Take the errand's state and its history of changed keys. `applied` holds the old ones from here on.
         let newest_change_before = self.change_history.newest();
         mem::swap(&mut self.state, &mut applied.state);
         mem::swap(&mut self.change_history, &mut applied.history);
+
+        // Record the entry's events, and send the answers that the errand has computed to the waiting clients.
         for fact in applied.events.drain(..) {
             self.event_history.record(self.now, entry.time, fact);
         }
         let mut answers = mem::take(&mut applied.answers).into_iter();
         self.answer_commands(entry, &applied.commands, effects, |_, _| answers.next().expect("one for each command"));
+
+        // Pass on the changes: to the monitor that checks them, to the watches of the changed keys, and then to the
+        // other waiting queries and the master.
         self.monitor.follow(entry, &applied.changes, effects);
         for subject in self.blocking_queries.watching_any(&applied.keys) {
             self.repeat_watches(&subject, newest_change_before, effects);
         }
         self.publish_changes(entry, &mut applied.changes_beside_keys, effects);
+
+        // Freeing the old state can take long, so another thread does it.
         self.heavy.errands.push(Errand(ErrandWork::FreeEntry(applied)));
     }
 

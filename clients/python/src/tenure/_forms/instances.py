@@ -9,6 +9,11 @@ receiver calls ``Layout.keeps`` and ``Layout.revised``.
 A field is converted only if the claims prove that the code has changed. Otherwise it keeps the value that the
 application has put there, whatever the annotation says.
 
+For example, the claims ``{"attributes": ["Order.note"], "unchecked": {"Order.total": MISMATCH}}`` say that the
+application has added an attribute ``note`` that is no field, and that ``total`` did not fit even the sender's
+annotation. The receiver leaves such a ``total`` as it is. A field that the claims do not list has fitted at the sender,
+so the receiver converts or refuses it if it does not fit there.
+
 A *model* is a class of pydantic. A ``Shape`` is a parsed annotation, which can restore a value to the annotated type. A
 *misfit* is a value that its annotation does not describe. Warnings for the log are collected in ``remarks``.
 """
@@ -67,11 +72,13 @@ class Layout:
         if self._extra == "allow":
             return True
         text = f"`{self._cls.__name__}` has no field `{name}`"
+
         # The instances of a dataclass without slots have a `__dict__`, and so can take further attributes.
         can_store = not self._is_model and bool(self._cls.__dictoffset__)
         # The attribute is either a field of the sender's class, or the application has added it to this one instance.
         # The claims list the added ones. Without claims, the guess is that it was added if the class allows that.
         was_added = can_store if claims is None else self._claim_key(name) in claims.get("attributes", ())
+
         if may_refuse and self._extra == "forbid" and not was_added:
             raise ValueError(text)
         if not (was_added and can_store):
@@ -108,6 +115,7 @@ class Layout:
             elif type(value) not in self.shapes[name].unchanged and not self._is_as_annotated(name, value):
                 claims.setdefault("unchecked", {})[self._claim_key(name)] = MISMATCH
             elif name in self._unresolved:
+                # The field could not be checked, but the receiver can compare the annotation's text with its own.
                 claims.setdefault("unchecked", {}).setdefault(self._claim_key(name), self._texts[name])
             if self._stores_enum_values and name in self.shapes:
                 # The encoder has seen only numbers. Adding their members to `objects` puts the members' names into the
@@ -137,12 +145,15 @@ class Layout:
     def _members_in(self, name: str, value: Any) -> Iterator[Enum]:
         """Yield the enum members for which the numbers in a field may stand, such as ``Color.RED`` for ``1``."""
         for cls in self.shapes[name].classes:
-            for part in parts_of(value) if issubclass(cls, Enum) else ():
-                with suppress(ValueError):
+            if not issubclass(cls, Enum):
+                continue
+            for part in parts_of(value):
+                with suppress(ValueError):  # The enum has no member with this number.
                     yield from [cls(part)] if type(part) is int else ()
 
     def _claim_key(self, name: str) -> str:
-        # A receiver may have only the generic model for `Page[int]`.
+        """Return the name of a field in the claims, such as ``Order.total``."""
+        # `Page[int]` becomes `Page`, because the receiver may have only the generic model.
         return f"{self._cls.__qualname__.partition('[')[0]}.{name}"
 
     def _is_as_annotated(self, name: str, value: Any) -> bool:

@@ -54,6 +54,7 @@ def describe(
     if way == "on_failure":
         explicit["on_failure"] = None  # A failure hook cannot have a hook, even if its decorator names one.
     fields = sent_fields({**merged(from_decorator, explicit), "headers": with_header(headers, new)})
+    # With `queue`, the cluster accepts the task even if no worker for its type is running yet.
     new = {**new, "queue": True, **fields}
     if SUBMITTED_HOOKS and way == "task":
         # `Followed` is the same dictionary with one more attribute, which holds the argument for `SUBMITTED_HOOKS`.
@@ -81,6 +82,7 @@ def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
     # A hook without arguments of its own receives the failure. `Placeholder` stands for it while the call is checked.
     call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [Placeholder()], {})
     new = NewHook(describe(call, nodes, hook._options, "on_failure"))
+    # Keep the call beside its description. A task object of another framework is replaced by the function in it.
     new.call = Call(adapted.function, call.args, call.kwargs) if (adapted := adapt(call.kind)) else call
     # This is true if the call was built above, with the placeholder as its argument.
     if call is not hook._task:
@@ -107,7 +109,11 @@ def resolve(
 
 
 def _fields_by_name(kind: str, call: Call[Any], way: Way | None) -> dict[str, Any]:
-    """Return the fields for a call that names its task type, whose worker may be in any language."""
+    """Return the fields for a call that names its task type, whose worker may be in any language.
+
+    The input ``[1, 2]`` is ambiguous. In ``submit("add", [1, 2])``, for which the package builds a ``Shorthand``, it
+    may be the list of all arguments. In a ``Call`` that the application has built, it is a single argument.
+    """
     text = arguments.encode(call.args, call.kwargs)
     text = with_sorted_sets(text) if way in _COMPARED_WAYS else text
     # `encode` appends white space that tells `f([1, 2])` from `f(1, 2)`. Without it, the worker may take a single list
@@ -116,18 +122,22 @@ def _fields_by_name(kind: str, call: Call[Any], way: Way | None) -> dict[str, An
     new = {"kind": kind, "payload_text": text}
     if way is None or isinstance(call, Shorthand) or len(call.args) != 1 or not text.startswith("["):
         return new
-    # The only argument is a list. A header tells the worker not to split it into several arguments. Keeping the white
-    # space would do that too, but would change the bytes that identify a task.
+    # The only argument is a list, which the worker must not split. A *seal* tells it so: an entry in a header with the
+    # input's checksum, placed after the one argument. Keeping the white space would do that too, but would change the
+    # bytes that identify a task.
     return {**new, "headers": headers_for(kind, {}, seal_for(text.encode(), None), seal_place=1)}
 
 
 def _input_fields(kind: str, input: Input, way: Way | None) -> dict[str, Any]:
-    """Return the fields with the kind, the input and its header."""
+    """Return the fields with the kind, the input and its header, which has the names of the arguments."""
+    # Sets are sorted, because their order differs between processes. Only a text with `TAG` can contain a set.
     if way in _COMPARED_WAYS and TAG in input.text:
         input = input._replace(text=with_sorted_sets(input.text))
     if way is None:
         text, headers = input.text, headers_for(kind, input.names)
     else:
+        # `sent` may add white space, which carries facts for the worker. A job identifies its tasks by their bytes, so
+        # its inputs get none.
         text, headers = input.sent(kind, keeps_bytes=way == "job")
     new = {"kind": kind, "payload_text": text}
     return {**new, "headers": headers} if headers else new

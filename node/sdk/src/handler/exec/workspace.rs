@@ -44,7 +44,7 @@ use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
 /// The parent directory of a node's workspaces. It exists only while there is a workspace. After a crash, the next
-/// start removes it.
+/// start removes it. Each workspace has a strong reference to it, so it is removed together with the last one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workspaces(Arc<Mutex<Weak<TemporaryDirectory>>>);
 
@@ -64,17 +64,23 @@ impl Workspaces {
         store: Option<&OutputStore>,
         cx: &TaskCx,
     ) -> Result<(ExecPayload, Option<Workspace>), TaskError> {
+        // `send_names` has the name of each upload in `send`. Pair them first, because the next line reorders `send`.
         let mut names: HashMap<_, _> = exec.send.iter().cloned().zip(std::mem::take(&mut exec.send_names)).collect();
         append_task_uploads(&mut exec.send, cx);
         if !exec.has_workspace() {
             return Ok((exec, None));
         }
+
+        // Open the uploads, which fetches those that this node lacks.
         let mut archives = Vec::new();
         for hash in &exec.send {
             let name = names.remove(hash);
             let hash = uploads::hash(hash).map_err(|why| TaskError::fatal(why.message))?;
             archives.push((cx.client().backend().open_upload(hash).await?, name));
         }
+
+        // Unpack them into a new directory. A retry can send new versions of files, and one that replaces nothing
+        // probably has a wrong name.
         let (workspaces, returned) = (self.clone(), exec.returned.clone());
         let created = spawn_blocking(move || workspaces.create(archives, &returned)).await?;
         let workspace = created.map_err(|error| failure(&error, store))?;
@@ -82,6 +88,8 @@ impl Workspaces {
             let name = shown(name);
             warn(&format!("the retry has sent `{name}`, which replaces none of the command's files"), cx).await;
         }
+
+        // Let the command run in that directory, and name it in an environment variable.
         let folder = Word(workspace.contents.root.clone().into());
         exec.env.insert(PRIVATE_DIRECTORY.to_owned(), folder.clone());
         Ok((ExecPayload { folder: Some(folder), ..exec.without_directory() }, Some(workspace)))
@@ -122,6 +130,8 @@ impl Workspace {
         }
     }
 
+    /// Reports the warnings, and stores the returned files if there are any. `is_silent` is true if the command has
+    /// printed nothing to stdout.
     async fn store_returned(
         &self,
         is_silent: bool,

@@ -5,28 +5,25 @@
 //! still stands, the new child must have the same key, so that the payment service ignores it. If the charge was
 //! refunded, the new child needs a new key. A child's key therefore has two parts:
 //!
-//! * Its **place** is a hash of the parent's key, and of the child's step, number, task type and input.
-//! * Its **round** is the number of earlier children at that place whose steps were undone.
+//! * Its **place** says which call it is. It is a hash of the parent's key, and of the child's step, number, task type
+//!   and input. So the charge has the same place in the order and in its replays.
+//! * Its **round** is the number of earlier children at that place whose steps were undone. The first charge has the
+//!   key `PLACE-0`, and the charge after a refund has `PLACE-1`.
 //!
-//! The keys of the child's own children are derived from both parts, so a new round renews them, too. So does a restart
-//! of the parent.
+//! The keys of the child's own children are derived from both parts, so a new round renews them, too.
 //!
 //! A replay may fail before it reaches the children, and the earlier records may be removed by then. So the rounds are
 //! not stored with a task, but with its **line**. A line consists of a *root*, which is a workflow without a parent,
-//! and all replays of it that share its keys.
+//! and all replays of it that share its keys. In the example, these are the order and its replays.
 //!
-//! A child that a replay [continues](super::former_children) has the key of its predecessor, unless work under that key
-//! was undone. This key may come from an earlier line, whose rounds will be removed. So the new children of such a
-//! child get their places in the line of the current root.
-//!
-//! The children of a step are the members of a job, and the parent task is that job's `owner`. In the options of a
-//! replay, `resumes` names the first task of its line.
+//! `give_child_keys` computes the keys of new children, and `retire_keys` begins a new round. The methods from
+//! `join_line` on track the tasks of each line, so that its rounds can be removed after the last one.
 //!
 //! # Invariants
 //!
 //! * The hash of a place never changes between releases, because other systems remember the keys.
-//! * The rounds of a line stay while one of its tasks has a record, or its idempotency key is retired (see
-//!   `retired_keys`). Then they are removed in batches.
+//! * The rounds of a line stay while one of its tasks has a record, or while the root's idempotency key is *retired*:
+//!   remembered because work under it was undone (see `retired_keys`). Then the rounds are removed in batches.
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
@@ -62,11 +59,13 @@ pub(super) struct Round(pub(super) u32);
 /// The rounds of all lines. A line is named by its first task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LineageRounds {
+    /// The next round, by line and place.
     pub(super) rounds: Table<Round>,
     /// The later tasks of each line that still have a record, as pairs of line and task.
     pub(super) replays: OrdSet<(TaskId, TaskId)>,
     /// The lines whose rounds are being removed, because none of their tasks has a record.
     pub(super) discarded: OrdSet<TaskId>,
+    /// The retired idempotency keys of roots. A new task with such a key joins the key's line.
     pub(super) retired: RetiredKeys,
 }
 
@@ -83,32 +82,40 @@ impl ChildKey {
 }
 
 impl Tasks {
-    /// Gives keys to the members of a job from the number `first` on, if a step owns the job.
+    /// Gives keys to new children. The children of a step are the members of a job whose `owner` is the parent task,
+    /// and `first` is the number of the first new member. Does nothing for an ordinary job, which has no owner.
     pub(in crate::tasks) fn give_child_keys(&self, (job, first): (JobId, u64), members: &mut [TaskDefinition]) {
         let Some(owner) = self.jobs.owner(job) else { return };
         let record = self.records[&owner].record();
         let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
+
+        // The parent may itself be a child that a replay continues, and have its key from an earlier line (see
+        // `key_to_inherit`). That line's rounds will be removed, so the new children join the line of the current root.
         let root = self.path_to_root(owner).last().and_then(|root| self.records.get(&root));
-        // A parent that has inherited its key from an earlier line moves its children to the line of the current root.
         if let Some(root) = root.map(|root| key_of_parent(&root.record())).filter(|root| root.line != parent.line) {
             parent = ChildKey { place: hash_of(&(parent.place, root.place)), round: parent.round, ..root };
         }
+
+        // A workflow that has restarted runs its steps anew, so their children need new keys.
         if restarts > 0 && !is_on(Bug::RestartKeepsKeys) {
             parent.place = hash_of(&(parent.place, restarts));
         }
-        let name: &str = &self.workflows.open_jobs[&(owner, job)];
+
+        // Derive each child's place from the parent's key, and look up the round that this place has reached.
+        let step_name: &str = &self.workflows.open_jobs[&(owner, job)];
         for (number, TaskDefinition { spec, options, .. }) in (first..).zip(members) {
-            let place = hash_of(&(&spec.payload, &spec.kind, name, number, parent.place, parent.round));
+            let place = hash_of(&(&spec.payload, &spec.kind, step_name, number, parent.place, parent.round));
             let round = self.workflows.lines.next_round(parent.line, place);
             options.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
         }
     }
 
-    /// Returns the key of a child that has ended without a result, unless work under that key was undone.
+    /// Returns the key for a child that a replay continues. `former` is its predecessor, which has ended without a
+    /// result. The new child takes over that task's key, unless work under the key was undone.
     pub(super) fn key_to_inherit(&self, former: TaskId) -> Option<ChildKey> {
         let key = self.records[&former].record().options.child_key()?;
-        let is_retired = self.workflows.lines.next_round(key.line, key.place) > key.round;
-        (!is_retired && !self.workflows.has_undoable_steps(former)).then_some(key)
+        let has_later_round = self.workflows.lines.next_round(key.line, key.place) > key.round;
+        (!has_later_round && !self.workflows.has_undoable_steps(former)).then_some(key)
     }
 
     /// Begins the next round of the keys of a task that has just ended, if its steps are about to be undone.
@@ -123,6 +130,7 @@ impl Tasks {
             let known = self.workflows.lines.next_round(line, place);
             self.put_round(line, place, known.max(round.saturating_add(1)));
         }
+        // Remember the root's idempotency key, so that a later task with that key joins the line and sees its rounds.
         if let Some(root) = self.path_to_root(id).last().and_then(|root| self.records.get(&root)).cloned() {
             self.retire_once_key(&root.record(), now);
         }
@@ -135,13 +143,14 @@ impl Tasks {
         is_new
     }
 
-    /// Adds a record to its line, if it is a replay.
+    /// Adds a record to its line, if it is a replay. The option `resumes` then names the first task of that line.
     pub(in crate::tasks) fn join_line(&mut self, record: &Record) {
         self.workflows.lines.replays.extend(record.options.resumes().map(|first| (first.task, record.id())));
     }
 
     /// Takes a record that was removed out of its line.
     pub(in crate::tasks) fn leave_line(&mut self, record: &Record) {
+        // If work in the line was undone, the key stays retired for some time after this record has expired.
         self.retire_once_key(record, record.expires_at().expect("only an ended task is removed"));
         let Some(first) = record.options.resumes() else { return self.discard_line_if_unused(record.id()) };
         self.workflows.lines.replays.remove(&(first.task, record.id()));
@@ -206,7 +215,7 @@ impl Row for Round {
 fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
         // A root derives its key from the first task of its line: from that task's idempotency key, or else from its
-        // id.
+        // id. Its round, `key_round`, is the number of earlier tasks with that key whose steps were undone.
         let own = (record.id(), &record.spec().once_key);
         let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
         let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));
