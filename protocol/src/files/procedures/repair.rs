@@ -1,20 +1,23 @@
 //! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2 in
 //! `docs/internals/rules.md`).
 //!
-//! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
-//! node, or the output store, that has a second copy. A file without a partner has a scheduled *retry*. A repair first
-//! dismisses the partners that are lost. It then takes the due retries in batches: it checks that the files are still
-//! needed (`FileCheck`), and looks for new partners (`PartnerSearch`).
-//!
-//! The search usually has the intent `Pair`, which makes the two nodes partners. A node that is short of disk space may
-//! have to stop, so it uses `Leave` instead, which hands over files of any size.
+//! Suppose that a voter dies which has the second copy of some outputs of this node. The voter was the *partner* of
+//! these files, and they now need another one: a further voter, or the output store. The *ledger* lists the files that
+//! this node must keep, each with its partner, or else with the time of its next *retry*.
 //!
 //! A `Procedure` performs no I/O. It returns what it needs as a `Next`: a request (`Ask`), another procedure (`call`),
 //! or its end. `resume` then gets the response, whose variant shows how far the repair has come:
 //!
-//! * A routine repair reads the voters, asks whether the disk is short, and begins the batches.
-//! * An *ordered* repair, which another node has requested, reads the voters, probes the partners, and begins the
-//!   batches.
+//! 1. `begin` reads the voters (`Response::Voters`).
+//! 2. The lost partners are dismissed, which schedules retries for their files. A routine repair relies on gossip for
+//!    that, and then asks whether the disk is short (`Response::Answer`). An *ordered* repair, which another node has
+//!    requested, probes the partners instead (`Response::Done`).
+//! 3. `repair` collects the files whose retries are due.
+//! 4. For each batch of them, `FileCheck` finds out which are still needed (`Response::Files`), and `PartnerSearch`
+//!    looks for new partners.
+//!
+//! The search usually has the intent `Pair`, which makes the two nodes partners. A node that is short of disk space may
+//! have to stop, so it uses `Leave` instead, which hands over files of any size.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,6 +36,7 @@ pub(in crate::files) struct Repair {
     /// they are due or not.
     is_ordered: bool,
     intent: Intent,
+    /// The files whose retries are due, and that have not been in a batch yet.
     due: VecDeque<FileId>,
     /// The files for which partners are being sought.
     batch: Option<Vec<FileRef>>,
@@ -92,7 +96,8 @@ impl Repair {
         Self { is_ordered: true, ..Self::routine() }
     }
 
-    /// Begins the retries that are due within this time, if there is any place for the files.
+    /// Begins the retries that are due within this time. There are none if neither a store nor a voter could take the
+    /// files, or if the cluster version is too old to exchange files.
     fn repair(&mut self, within: Duration, cx: &StepContext<'_>) -> Next {
         let has_destination = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
         if cx.voters.exchanges_files() && has_destination {
@@ -102,7 +107,7 @@ impl Repair {
     }
 
     /// Checks which files of the next batch are still needed. The periodic sweep of the disk is slow, so the ledger may
-    /// have files that are not needed any more.
+    /// have files that are not needed any more. Unlike that sweep, an `Urgent` check does not pause between pages.
     fn check_next_batch(&mut self) -> Next {
         let batch = take_front(&mut self.due, BATCH);
         if batch.is_empty() { Next::DONE } else { Next::call(FileCheck::new(batch, Occasion::Urgent)) }

@@ -1,19 +1,22 @@
-//! Eviction: the rules for which task records move from memory to the archive, and when. There are three ways:
+//! Eviction: the rules for which task records move from memory to the archive, and when.
+//!
+//! Suppose that a cluster finishes a million tasks, whose results must stay readable for a day. Their records would
+//! fill the quota, so they move to files. That happens while the state applies `Expire`, the command that the master
+//! proposes whenever a timer is due. There are three ways:
 //!
 //! 1. A **sweep** archives done and cancelled tasks when finished tasks take more than their share of memory, which is
 //!    at most an eighth of the quota. It visits the records in the order of their expiry, a limited number in each
-//!    `Expire` command.
+//!    command (`sweep_portion`).
 //! 2. A record with the default retention period (`keep`) is archived when that period ends, if the archive retains
-//!    tasks for longer.
-//! 3. The children of a workflow follow their parent.
+//!    tasks for longer (`remove_expired`).
+//! 3. The children of a workflow follow their parent (`remove_member`).
 //!
 //! All three end in `evict`, which removes the record and queues it in `archive.leaving`. `sweep` then hands that queue
 //! to the *catalog*, the replicated list of the archive's bundles. The catalog is *backed up* if so much waits to be
 //! written to disk that no further record is archived.
 //!
-//! `Expire` is the command with which the master has expired records removed. A *team* is a prefix with a quota. A
-//! `Term` is the retention of an archived task: it is kept until `keep_until`, and deleted by `delete_by`, if that is
-//! set.
+//! A *team* is a prefix with a quota. A `Term` is the retention of an archived task: it is kept until `keep_until`, and
+//! deleted by `delete_by`, if that is set.
 //!
 //! # Invariants
 //!
@@ -52,7 +55,7 @@ pub(super) enum EvictionSweep {
     /// No sweep is in progress. The next one begins as soon as it is needed.
     #[default]
     Idle,
-    /// The sweep continues after this record.
+    /// The sweep continues after the record with this expiry and this id.
     After(ClusterTime, TaskId),
     /// The sweep has visited all records, and could not archive `bytes` of them. It is repeated at `until`, or when
     /// more tasks have finished.
@@ -68,7 +71,7 @@ struct MemoryUsage {
 }
 
 impl Tasks {
-    /// Returns the time at which a sweep has work to do.
+    /// Returns the time at which a sweep has work to do. The time zero means immediately.
     pub(crate) fn next_sweep(&self, pressure: Pressure) -> Option<ClusterTime> {
         let catalog = &self.archive.catalog;
         if !catalog.is_on() || catalog.is_backed_up(pressure.quota) {
@@ -105,7 +108,8 @@ impl Tasks {
     fn sweep_portion(&mut self, pressure: Pressure) -> EvictionSweep {
         let MemoryUsage { finished, share, margin } = self.usage(pressure);
         let excess = (finished + margin).saturating_sub(share);
-        // A record that expires soon is not worth writing to a file.
+
+        // Select the next records. Skip those that expire soon, because they are not worth writing to a file.
         let soon = (pressure.now + MIN_KEEP, TaskId(u64::MAX));
         let mut last = match self.archive.catalog.head.sweep {
             EvictionSweep::After(end, task) => soon.max((end, task)),
@@ -113,6 +117,7 @@ impl Tasks {
         };
         let later = self.queues.expiring().range((Bound::Excluded(last), Bound::Unbounded));
         let portion: Vec<_> = later.take(MAX_EXPIRED_PER_COMMAND).copied().collect();
+
         let mut freed = 0;
         for &(end, task) in &portion {
             if freed >= excess {
@@ -126,6 +131,8 @@ impl Tasks {
             }
             last = (end, task);
         }
+
+        // After a full portion, more records may follow. Otherwise the sweep has visited them all.
         if portion.len() == MAX_EXPIRED_PER_COMMAND {
             return EvictionSweep::After(last.0, last.1);
         }
@@ -216,22 +223,27 @@ impl Tasks {
     /// Removes a record, and archives it unless its retention has ended. A child is retained as long as its parent.
     /// Returns false if the record must stay.
     fn evict(&mut self, task: TaskId, cause: Removal, of_parent: Option<Term>, pressure: Pressure) -> bool {
+        // Collect everything for the archive first, because the removal also drops the task's other data.
         let (stored, rows) = (self.records[&task].clone(), self.rows_of(task));
         let stage = stored.stage();
         let is_acknowledged = self.acknowledged.may_evict(task, stage);
         let Some(record) = self.remove(task, cause) else { return false };
         let (term, ended) = (term_of(&record, of_parent), record.ended().expect("only an ended task is removed"));
+
         // A task with the default retention period (no `delete_by`) stays for the archive's own period, if that is
         // longer. If neither period lasts any more, the record is only removed.
         let is_retained = term.delete_by.is_none() && pressure.now < ended + self.archive.catalog.settings().retention;
         if term.keep_until <= pressure.now && !is_retained {
             return true;
         }
+
         // The idempotency key stays in memory. It may expire early if a client has acknowledged the result and memory
         // is short.
         let may_free_key_early =
             is_acknowledged && record.taken_key().is_some_and(|key| self.lacks_room_for_key(key, pressure));
         self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);
+
+        // The archive stores the record and its rows as a snapshot would encode them, each as one frame of the file.
         let entries = stored.into_entries().chain(rows.into_iter().map(ImageEntry::Item));
         self.archive.leaving.push(Entrant {
             task,
@@ -291,11 +303,12 @@ fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
     // A member of a job without an archived parent is treated as if it had chosen its retention period. So it is
     // deleted when that period ends, and does not outlive its job.
     let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
-    // A child shares its parent's term, unless only the child has chosen a retention period. A chosen period also sets
-    // a time by which the task must be deleted. The default period sets none.
+    // A retention period that the submitter has chosen sets `delete_by`, and the default period does not.
     match of_parent {
+        // A child shares its parent's term, unless only the child has chosen a period.
         Some(term) if is_default || term.delete_by.is_some() => term,
         None if is_default => Term { keep_until, delete_by: None },
+        // The task must be deleted soon after `keep_until`.
         _ => Term::chosen(keep_until, record.spec().keep),
     }
 }

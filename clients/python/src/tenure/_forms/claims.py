@@ -8,6 +8,11 @@ The caller compares the arguments with its own annotations and classes, and list
 any other mismatch, it has another version of the code, and converts the value or refuses it. So a program with
 imprecise annotations works as long as both sides have the same version.
 
+For example, ``resize("100")`` for ``def resize(width: int)`` has the claims ``{"unchecked": {"0": MISMATCH}}``.
+
+Claims also describe the enums and named tuples of a call, whose numbers and positions may mean something else in
+another version of the code (see ``positions.py``).
+
 An input has no claims (``None``) if it is from another language, from a release before 0.11.0, or for a task that was
 submitted by its name. Empty claims, in contrast, say that everything matches.
 """
@@ -30,7 +35,7 @@ class EnumClaim(TypedDict):
     members: dict[str, int]
     #: A checksum of the names of all members.
     checksum: str
-    #: True if the annotations of the function lead to the class.
+    #: True if the function's annotations name the class, directly or through other classes.
     is_annotated: bool
 
 
@@ -38,7 +43,7 @@ class TupleClaim(TypedDict):
     """A named tuple in the caller's code."""
 
     fields: list[str]
-    #: True if the annotations of the function lead to the class.
+    #: True if the function's annotations name the class, directly or through other classes.
     is_annotated: bool
 
 
@@ -52,22 +57,24 @@ class Claims(TypedDict, total=False):
     namesakes: list[str]
     enums: dict[str, EnumClaim]
     tuples: dict[str, TupleClaim]
-    #: The enums and named tuples that each argument or field holds as annotated, with the names of the members. The
-    #: keys are the same as in ``unchecked``.
+    #: The enums and named tuples in each argument or field, with the enum members that it uses. The keys are the same
+    #: as in ``unchecked``. For example, ``{"0": {"app:Color": ["RED"]}}`` describes a first argument ``Color.RED``.
     places: dict[str, dict[str, list[str]]]
 
 
 def has_matched(claims: Claims | None, subject: str, annotation: str) -> bool:
-    """Return true if an argument or a field has matched the caller's annotation.
+    """Return true if a mismatch at the receiver proves that the caller has another annotation for ``subject``.
 
-    A mismatch at the receiver then proves that the two annotations differ.
+    That is so if this argument or field has matched at the caller. ``annotation`` is the receiver's, as a string.
     """
     if claims is None:
         return False
     unchecked = claims.get("unchecked", {})
-    # If the caller could not resolve its annotation, it has checked nothing. A different text still shows that the two
-    # annotations differ.
-    return subject not in unchecked or unchecked[subject] not in (MISMATCH, annotation)
+    if subject not in unchecked:
+        return True
+    # The value did not match, or the caller could not resolve its annotation and has sent it as a string. If that
+    # string differs from the receiver's, the two annotations differ, too.
+    return unchecked[subject] not in (MISMATCH, annotation)
 
 
 def text_of(annotation: object) -> str:

@@ -56,8 +56,10 @@ def main(descriptor: int) -> None:
     """Import the modules of the worker, and run their functions. ``descriptor`` is the socket to the supervisor."""
     os.set_inheritable(descriptor, False)
     channel = Channel(socket.socket(fileno=descriptor))
-    signals.leave_to_supervisor()
-    capture.redirect(channel)
+    signals.leave_to_supervisor()  # Ignore signals such as SIGTERM, because the supervisor decides when a child ends.
+    capture.redirect(channel)  # Capture what the functions print.
+
+    # Wait for the `Setup`. `receive` returns the messages that have arrived, or `None` if the supervisor has ended.
     while (first := channel.receive()) == []:
         pass
     if first is None:
@@ -68,6 +70,8 @@ def main(descriptor: int) -> None:
         # Print tracebacks at a crash. With several slots, other functions would keep running during that output.
         faulthandler.enable()
     sys.path[:], sys.argv[:] = setup.path, setup.argv
+
+    # `Sources` tells the supervisor which files of the application this process has imported.
     imports = Imports(setup.modules)
     try:
         loaded = modules.load(setup.modules)
@@ -92,6 +96,7 @@ class _ProcessRunner(Runner):
         self._imports = imports
         #: The messages that have come with the setup.
         self._early_messages = early_messages
+        #: True once this process has got an attempt with GPUs.
         self._has_gpus = False
         self._selector = selectors.DefaultSelector()
         self._selector.register(channel.socket, selectors.EVENT_READ)
@@ -100,12 +105,15 @@ class _ProcessRunner(Runner):
         kinds, takes_all = self._setup.kinds, self._setup.takes_all
         # Tasks are looked up only after the start hooks, because a hook may import further ones.
         self._functions = modules.find(self._modules, kinds, takes_all=takes_all, note=self._notes.append)
+        # Collect the warnings about the application, which the supervisor prints.
         self._notes += Project.current.notes(self._functions)
         if self._setup.checks_schedules:
             self._notes += schedules.notes()
-        capture.add_logging()
+
+        capture.add_logging()  # Log records appear in the output of their attempt.
         self._report_imports()
-        programs.follow()
+        programs.follow()  # Track the programs that attempts start, so that they can be stopped.
+        # `_interrupt` uses SIGUSR1 for the main thread, unless the application has taken that signal.
         if signal.getsignal(signal.SIGUSR1) == signal.SIG_DFL:
             signal.signal(signal.SIGUSR1, self._on_interrupt)
 
@@ -140,7 +148,7 @@ class _ProcessRunner(Runner):
             _mark_new_programs(self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
             # If a step has exceeded its time limit and its code still runs, only the end of this process is sure to
-            # stop that code.
+            # stop that code. `hands_over` tells the other tasks with steps to continue in another process.
             self._uplink.hands_over |= job.state.ending.error is not None and bool(job.state.steps.running)
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         if isinstance(message, Ping):
@@ -156,6 +164,7 @@ class _ProcessRunner(Runner):
 
     def end(self, outcome: Outcome) -> None:
         self._report_imports()  # A function may import modules when it runs.
+        # Return to the ordinary mark. Any process that still has `mark + 1` was started by this attempt.
         if self._has_gpus and (mark := self._setup.mark):
             _mark_new_programs(mark)
             if any(marked(mark + 1)):
@@ -199,6 +208,7 @@ class _ProcessRunner(Runner):
             work.end_programs(started)
 
     def _on_interrupt(self, *_: object) -> None:
+        """Handle SIGUSR1: raise ``Stopped`` in the main thread, but only if it still runs a stopped attempt."""
         attempt = CURRENT.get(None)
         job = self.jobs.get(attempt.fence) if attempt else None
         if job is not None and job.thread is not None and job.attempt.stopped.is_set():

@@ -143,11 +143,14 @@ class Runner:
             else:
                 self.prepared()
                 self._context = copy_context()
-                threads.pass_attempts_on()
-                RUNNERS[self] = self.owns_process
+                threads.pass_attempts_on()  # Threads that a function starts then belong to its attempt.
+                RUNNERS[self] = self.owns_process  # This is the registry of the runners in this process.
+
+                # Another thread receives the messages, while this one runs functions until the child must end.
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
                 self.channel.send(self._ready())
                 self._serve_queue(self._main_queue)
+
                 for thread in self._abort_threads:
                     thread.join()
                 self._call_stop_hooks()
@@ -173,6 +176,7 @@ class Runner:
         elif isinstance(message, Stop) and (job := self.jobs.get(message.fence)):
             job.attempt.stop()
         elif isinstance(message, Abandon) and (job := self.jobs.get(message.fence)):
+            # The code of a step is blocked, but other attempts still need this process. `_await_work` may give it up.
             job.may_abandon_steps = True
         elif isinstance(message, Aborted):
             self._call_abort_hooks(message)
@@ -210,13 +214,18 @@ class Runner:
                 logging.getLogger("tenure").exception("the hook %r has failed", hook)
 
     def _plug_in_django(self) -> None:
-        """Register the hooks for the connections of Django, and bound the functions that hold one without a slot."""
+        """Register the hooks for Django's database connections, if the application uses them.
+
+        An ``async`` function keeps its connection while it lends its slot. So this also lowers the number of functions
+        that may lend their slots, to limit the connections.
+        """
         if "django.db" in sys.modules:
             self._django = importlib.import_module("tenure.django._connections")
             if (bound := self._django.awaiting_max()) is not None:
                 self._async_max = min(self._async_max, bound // self._child_count)
 
     def _ready(self) -> Ready:
+        """Return the message that announces this child, with its task types and their default options."""
         settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
         defaults = {str(kind): fields for kind, one in self._functions.items() if (fields := one._defaults())}
         for kind, one in self._functions.items():
@@ -270,9 +279,10 @@ class Runner:
             threading.Thread(target=self._serve_queue, args=(queue,), name="tenure-task", daemon=threads.DAEMON).start()
 
     def _serve_queue(self, queue: SimpleQueue[Job | None]) -> None:
+        """Run the jobs of one queue in this thread, until the queue yields ``None``."""
         while not self._is_ending and (job := queue.get()) is not None:
             outcome = self._call(job)
-            # The next attempt may come as soon as the supervisor knows of this end.
+            # Mark this thread as idle first, because the next attempt may come as soon as `_finish` has reported.
             if queue is self._main_queue:
                 self._is_main_idle = True
             else:
@@ -336,11 +346,13 @@ class Runner:
     def _await_work(self, job: Job, outcome: Outcome) -> None:
         """Report the end of an attempt when its work has ended, since the next attempt may then begin."""
         attempt, steps, work = job.attempt, job.state.steps, Work.of(job.attempt)
+        # An attempt with resources waits without a limit, because its work may still use them.
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
         while (steps.are_active or not work.has_ended()) and not self._is_ending:
             # For a stopped attempt in its own process, there is no timeout, because the supervisor ends the process.
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
                 break
+            # `abandon_calls` gives up the blocked calls in thread pools. It returns false if there is other work, too.
             if job.may_abandon_steps and steps.running and work.abandon_calls():
                 self.channel.send(Output(outcome.fence, ABANDONED, None))
                 break
@@ -374,6 +386,7 @@ class Runner:
         self._abort_threads = [*filter(threading.Thread.is_alive, self._abort_threads), thread]
 
     def _attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
+        """Build the ``Attempt`` that the function sees, and attach its private ``Assignment`` and its host."""
         attempt = Attempt(
             task=start.task,
             attempt=start.attempt,

@@ -1,6 +1,8 @@
-//! Receipts for returned files. A command (a task that runs a program) returns its files as one tar file, here called
-//! an *archive*, and the archive's *receipt* lists the files that it has brought into a local directory. With them, a
-//! second `job attach` need not fetch the archive again.
+//! Receipts: a record of the files that commands have returned into a local directory.
+//!
+//! A command (a task that runs a program) returns its files as one tar file, here called an *archive*. Suppose that a
+//! user interrupts `tenure job attach`, and runs it again. The archives that were unpacked before need not be fetched a
+//! second time. So the client stores a *receipt* for each archive, which lists its files.
 //!
 //! Receipts are stored in the user's state directory, so that they do not clutter the directory of the results. Each
 //! job has a file for each directory, with one JSON record for each receipt, separated by newlines. If a receipt is
@@ -41,10 +43,12 @@ pub(super) struct Receipt {
     /// The number of the job's input line from which the command was made. It is not a line of the receipt file.
     pub(super) line: u64,
     pub(super) files: Vec<ReceivedFile>,
+    /// The schedule or job of the command. With it, a later run can tell earlier results from the user's files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) series: Option<Series>,
-    /// True if the changed sources have yet to be made newer than these files (see `source_toucher.rs`).
-    /// Afterwards, the receipt is stored again without this mark.
+    /// True until the client has searched for sent files that the user edited while the command ran. It makes those
+    /// newer than the returned files, so that `make` notices the edits, and then stores the receipt again without this
+    /// mark.
     #[serde(rename = "is_undated", default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) awaits_search: bool,
 }
@@ -65,7 +69,7 @@ pub(super) struct ReceivedFile {
     pub(super) content: u64,
     /// The version of this file that the command had received.
     pub(super) sent: SentVersion,
-    /// False if the directory has kept another file with this name.
+    /// False if the directory has kept its own file with this name, for example because the user has edited it.
     pub(super) is_written: bool,
 }
 
@@ -76,6 +80,7 @@ impl Receipts {
     pub(super) fn path_for(job: Option<&str>, root: &Path) -> io::Result<PathBuf> {
         let day = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 3600);
         let job_or_day = job.map_or_else(|| format!("day-{day}"), |job| hex(&Sha256::digest(job)[..16]));
+
         let xdg_state_home = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         let state = xdg_state_home.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
         let receipts_directory =
@@ -85,6 +90,7 @@ impl Receipts {
             .mode(0o700)
             .create(&receipts_directory)
             .map_err(unwritable(&receipts_directory))?;
+
         // A directory is identified by its inode and its creation time, so it keeps its receipts when it is renamed,
         // and a new one with the same path has none. Without a creation time, its path is used instead.
         let found = fs::metadata(root)?;

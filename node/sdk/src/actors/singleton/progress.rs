@@ -3,6 +3,12 @@
 //! Suppose that a singleton fails in its start code, or hangs there or in a handler. No instance then serves its
 //! messages, and only the node that hosts it knows why. So that node reports the error or the delay to the cluster,
 //! which lists it among its problems. The node clears the report when the singleton works again.
+//!
+//! Such an instance would also block a deployment, because a node with a newer version of the singleton's code must
+//! wait until this node releases its grant. `holds_up_newer_version` detects that, so that the instance can be killed.
+//!
+//! `HostSession` is this node's membership among the nodes that offer to run the singleton. Its `kind` names the
+//! singleton, and a `fence` identifies the grant under which an instance runs.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -60,12 +66,15 @@ impl HostSession {
     /// Waits until a node with a higher version has waited for this grant for [`STOP_TIMEOUT`]. During a shutdown it
     /// never returns, because the node's time limit for the shutdown applies instead.
     ///
-    /// The host cannot tell this, because it orders a stop only between two batches. Other moves have no time limit:
-    /// spreading the singletons is no reason to interrupt a slow handler.
+    /// The state machine that hosts the singleton orders a stop only between two batches of messages, so it cannot end
+    /// an instance that hangs. A move for any other reason has no time limit: spreading the singletons over the nodes
+    /// is no reason to interrupt a slow handler.
     pub(super) async fn holds_up_newer_version(&self, fence: Fence) {
-        let mut known = None;
+        // Wait until the grant is revoked while a node with a higher version exists. `look` returns the nodes and their
+        // grants as soon as their revision differs from the known one.
+        let mut known_revision = None;
         loop {
-            let Ok(set) = look(&self.client, &self.kind, known).await else {
+            let Ok(set) = look(&self.client, &self.kind, known_revision).await else {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             };
@@ -73,15 +82,17 @@ impl HostSession {
             if is_revoked && set.members.iter().any(|member| member.version > self.version) {
                 break;
             }
-            known = Some(set.revision);
+            known_revision = Some(set.revision);
         }
+
         tokio::time::sleep(STOP_TIMEOUT).await;
         if self.signals.leaving.is_cancelled() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Runs `work`, and reports its `delay` at intervals. Returns its outcome, and true if there was a report.
+    /// Runs `work`, and reports at intervals that it is slow. `delay` says in words what has not happened yet. Returns
+    /// the outcome, and true if there was a report.
     async fn report_while_slow<T>(&self, delay: &str, work: impl Future<Output = T>) -> (T, bool) {
         let (mut work, mut waited) = (pin!(work), Duration::ZERO);
         loop {
@@ -95,6 +106,8 @@ impl HostSession {
         }
     }
 
+    /// Reports a problem of the singleton to the cluster, or clears it with `None`. Despite its name, `NoteStart`
+    /// records any problem.
     async fn note_trouble(&self, failure: Option<String>) {
         let operation = ActorOperation { kind: self.kind.clone(), action: ActorAction::NoteStart { failure } };
         // An old cluster refuses this. A lost note is repeated with the next report, and an outdated one expires.

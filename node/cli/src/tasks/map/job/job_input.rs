@@ -85,6 +85,9 @@ impl<'a> JobInput<'a> {
     pub(super) async fn send(mut self, wanted: NewJob) -> Result<(JobHandle, Job), Diagnostic> {
         let (name, total, frame) = (self.name, self.spool.lines, self.frame);
         let cluster = frame.cluster()?.timeout(TIMEOUT);
+
+        // Create the job, or find it again. A conflict means that a job with this name has another signature or other
+        // dependencies.
         let NewJob { settings, after, any_end, .. } = wanted;
         (self.job.settings, self.job.after, self.job.any_end) = (settings.clone(), after, any_end);
         let opened = first_response(&frame.output, || cluster.call(jobs::OPEN, name, &self.job)).await;
@@ -93,6 +96,8 @@ impl<'a> JobInput<'a> {
             opened => opened.map_err(settings::with_upgrade_hint)?,
         };
         let (handle, id) = (JobHandle::new(&job, frame)?, Some(job.id));
+
+        // A job that existed before also gets the settings of this command.
         if !settings::is_empty(&settings) {
             let change = ConfigureJob { id, set: settings, clear: Vec::new() };
             handle.with_retries(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
@@ -100,6 +105,8 @@ impl<'a> JobInput<'a> {
         if job.has_ended && job.is_closed {
             frame.output.warning(&already_ended(&job));
         }
+
+        // Send the remaining lines. `job.total` is the number of lines that the cluster has.
         if (1..total).contains(&job.total) {
             frame.output.note(format!("resuming the upload after {} of {total} lines", job.total));
         }
@@ -114,6 +121,9 @@ impl<'a> JobInput<'a> {
     /// Sends the lines with these numbers, in batches, and their files if there is an uploader. If the cluster already
     /// has a line, it does not add it again, but refuses it if it differs. `difference` uses this to find the changed
     /// line.
+    ///
+    /// These numbers count the job's tasks from 1. `line.number` is the position in the user's input, where empty lines
+    /// count, too.
     async fn add(
         self,
         job: &JobHandle,
@@ -125,10 +135,12 @@ impl<'a> JobInput<'a> {
         let task_overhead = self.task.definition()?.size() + ADDED_BYTES;
         let (mut lines, mut files) = ((1..=last).zip(self.spool.read()?).peekable(), Vec::new());
         while let Some((number, entry)) = lines.next() {
+            // `sent` lists the files that this line sends.
             let (line, payload, sent) = entry?;
             if number < batch.first {
                 continue;
             }
+
             files.extend(sent);
             size += line.size() + payload.len() + task_overhead;
             let (text, text_encoding) = encoded(&line.text);
@@ -138,7 +150,12 @@ impl<'a> JobInput<'a> {
             batch
                 .tasks
                 .push(payload_task(&payload, NewTask { queue: self.task.queue || number > 1, ..self.task.clone() }));
-            let next_fits = matches!(lines.peek(), Some((_, Ok((_, next, _)))) if size + next.len() <= BATCH_BYTES);
+
+            // Send the batch after the last line, or when it is full. Its files are uploaded first.
+            let next_fits = matches!(
+                lines.peek(),
+                Some((_, Ok((_, next_payload, _)))) if size + next_payload.len() <= BATCH_BYTES
+            );
             if !next_fits || batch.tasks.len() == PAGE as usize {
                 if let Some(uploader) = uploader {
                     let paths = Vec::from_iter(&files);
@@ -157,19 +174,21 @@ impl<'a> JobInput<'a> {
     async fn difference(self) -> Result<Diagnostic, Diagnostic> {
         let (name, lines, sends_files) = (self.name, self.spool.lines, self.sends_files);
         let job = self.frame.cluster()?.fetch(jobs::GET.at(name)).await?;
-        // The first hash that differs shows what has changed: command (0), options (1), payloads (2) or line numbers
-        // (3). If all four are equal, the conflict comes from the job's dependencies.
+        // The number of equal hashes at the start of the signatures shows what has changed.
         let equal_hashes =
             self.job.signature.split(':').zip(job.signature.split(':')).take_while(|(a, b)| a == b).count();
         let expected = job.expected_tasks.unwrap_or(job.total);
         let (what, detail) = match equal_hashes {
-            0 => (
+            COMMAND_DIFFERS => (
                 "another command, directory or environment, or other files",
                 format!("the job runs: {}", job.description),
             ),
-            1 => ("other options", SAME_OPTIONS.to_owned()),
-            3 => ("another input", "the line numbers differ; empty lines are counted, too".to_owned()),
-            4 => ("other dependencies", "--after and --after-any must stay the same".to_owned()),
+            OPTIONS_DIFFER => ("other options", SAME_OPTIONS.to_owned()),
+            LINE_NUMBERS_DIFFER => {
+                ("another input", "the line numbers differ; empty lines are counted, too".to_owned())
+            }
+            ALL_HASHES_EQUAL => ("other dependencies", "--after and --after-any must stay the same".to_owned()),
+            // In the remaining cases, the payloads differ.
             _ if expected != lines => {
                 ("another input", format!("the job has {}, and this input has {lines}", counted(expected, "line")))
             }
@@ -178,6 +197,7 @@ impl<'a> JobInput<'a> {
                 "a file that the job has returned, or that was edited since, counts as another file".to_owned(),
             ),
             _ => {
+                // Send the lines that the cluster has once more, so that its refusal names the changed one.
                 let handle = JobHandle::new(&job, self.frame)?;
                 let refusal = self.add(&handle, 1..=job.total, None).await.err();
                 (
@@ -187,10 +207,10 @@ impl<'a> JobInput<'a> {
             }
         };
         let hint = match (equal_hashes, quoted(name)) {
-            (1, name) => {
+            (OPTIONS_DIFFER, name) => {
                 format!("repeat the original options; `tenure job retry {name}` accepts new options for failed lines")
             }
-            (0 | 2, name) if sends_files => format!(
+            (COMMAND_DIFFERS | PAYLOADS_DIFFER, name) if sends_files => format!(
                 "`tenure job attach {name}` follows the job, and `tenure job retry {name} --send PATH` gives its failed \
                  lines a corrected file; under another name, all lines would run again, also on files that they have \
                  already changed"
@@ -235,6 +255,13 @@ fn hash_of_options(task: &NewTask) -> String {
     chosen.headers.clear();
     hex(&Sha256::digest(serde_json::to_vec(&chosen).expect("a task is plain data"))[..16])
 }
+
+// The meanings of the number of equal hashes at the start of two signatures.
+const COMMAND_DIFFERS: usize = 0;
+const OPTIONS_DIFFER: usize = 1;
+const PAYLOADS_DIFFER: usize = 2;
+const LINE_NUMBERS_DIFFER: usize = 3;
+const ALL_HASHES_EQUAL: usize = 4;
 
 /// The advice after an upload that has stopped early.
 pub(super) const RESUME: &str = "the upload is incomplete; repeat the command to continue it";

@@ -1,9 +1,19 @@
 //! The line of each limit, which is the queue of the tasks that wait for its permits. This part of `Permits` adds tasks
 //! to the lines, removes them, and checks whether the tasks at the front may take their permits.
 //!
-//! The **front** of a line is usually just its first task. But that task may be a **collector**, which also waits for
-//! the permits of other limits (see `several`). The limit then keeps one permit for it, and the second task is at the
-//! front, too, so that it can take any further permit.
+//! Suppose that a task needs permits of the limits `database` and `api`, which are its `names`. It has one
+//! `LinePosition`, by which it is sorted into both lines. Whenever the front of a line may have changed, `review` files
+//! the tasks there in one of two indexes, for other modules to act on:
+//!
+//! * `ready`, if all limits of the task have a permit for it.
+//! * `stalled`, if only some have, for example `database`. The task would block that line, so the module `several`
+//!   lets it wait in the line of `api` alone.
+//!
+//! When its turn comes there, the task returns to all its lines as a **collector**. The **front** of a line is usually
+//! just its first task. But if that task is a collector, the limit keeps one permit for it, and the second task is at
+//! the front, too, so that it can take any further permit.
+//!
+//! `accounts` counts the permits of each limit. A name without an account restricts nothing.
 
 use std::sync::Arc;
 
@@ -20,10 +30,12 @@ impl Permits {
         else {
             return;
         };
+        // `lines` is all of the task's limits, or only one if the task waits in that line alone.
         for name in task.lines() {
             let displaced = self.front(name).into_iter().flatten().filter(|next| position < *next);
             self.lines.insert((name.clone(), position));
             displaced.for_each(|next| self.review(next));
+            // The first task may now have a higher priority than a task that has a permit, but no worker yet.
             self.review_line_priority(name);
         }
         self.review(position);
@@ -41,7 +53,7 @@ impl Permits {
     }
 
     /// Checks whether the tasks at the front of a limit's line may take their permits, or should take them from an
-    /// admitted task with a lower priority.
+    /// *admitted* task with a lower priority, which has its permits but no worker yet.
     pub(super) fn review_first(&mut self, name: &Arc<str>) {
         for position in self.front(name).into_iter().flatten() {
             self.review(position);
@@ -54,8 +66,8 @@ impl Permits {
         let Some(task) = self.tasks.get(&position.task) else { return };
         let free_limits = task.names.iter().filter(|name| self.is_free_for(name, position)).count();
         let is_ready = free_limits == task.names.len();
-        // A task is stalled if only some of its limits are free for it, and must then change lines. The exception is a
-        // collector with a claim, for which the limits keep their permits (see `claims`).
+        // A task is stalled if only some of its limits are free for it. The exception is a collector with a *claim*, a
+        // reservation of its limits that keeps it from starving. It may stay in all its lines.
         let may_stay = task.stage == PermitStage::Collecting && self.has_claim(position.task, task);
         recall::set_membership(&mut self.ready, &position, is_ready);
         recall::set_membership(&mut self.stalled, &position, free_limits > 0 && !is_ready && !may_stay);
@@ -94,6 +106,7 @@ pub(super) fn line(
     index: &OrdSet<(Arc<str>, LinePosition)>,
     name: &Arc<str>,
 ) -> impl DoubleEndedIterator<Item = LinePosition> {
+    // The highest priority sorts first, so this range covers the whole line.
     let all = (name.clone(), LinePosition::before(i32::MAX))..=(name.clone(), LinePosition::after(i32::MIN));
     index.range(all).map(|(_, place)| *place)
 }
