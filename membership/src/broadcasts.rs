@@ -1,12 +1,16 @@
 //! Facts that gossip carries in addition to the member table: node tags, leave messages and the current master.
 //!
+//! The member table says only which nodes are alive. Everything else about a node, such as its label and its HTTP
+//! address, is in its *tags*, a small map of strings.
+//!
 //! foca is the library that implements SWIM, and the *engine* is our state machine around it. Each fact is a small
 //! *item* with a version, which foca attaches to its packets. foca passes each received item to `receive_item`. There,
 //! `post` stores the item if it is new, and `reserve` decides whether foca's queue has room to pass it on. The engine
 //! later collects the news from fields such as `changed`. Push-pull, the periodic exchange of member tables between two
 //! nodes, delivers the items that gossip lost.
 //!
-//! A *process* is one incarnation of a node. A *tombstone* is the last identity of a forgotten member.
+//! A *process* is one incarnation of a node, and an `Identity` (often called `name`) is foca's name for a process. When
+//! a member is forgotten, its last identity stays as a *tombstone*, so that late gossip cannot bring it back.
 //!
 //! # Invariants
 //!
@@ -189,7 +193,7 @@ impl Broadcasts {
         self.removed.get(&name.node).is_some_and(|last| *last >= name.incarnation)
     }
 
-    /// Returns true if the latest tags of the node say that it holds the log.
+    /// Returns true if the latest tags of the node say that it stores the replicated log.
     pub(crate) fn holds_log(&self, node: NodeId) -> bool {
         self.tags.get(&node).is_some_and(|tagged| tagged.tags.contains_key(LOG_TAG))
     }
@@ -287,6 +291,7 @@ impl Broadcasts {
 
     fn post_leave(&mut self, node: NodeId, incarnation: Incarnation) -> Option<BroadcastKey> {
         if self.has_tombstone(node, incarnation) {
+            // The process is already forgotten. Its tombstone only records that it has left instead of crashing.
             self.tombstones.insert(node, Tombstone::left(incarnation));
             return None;
         }

@@ -1,7 +1,7 @@
 //! The quota of the whole state, and the shares of it that tasks and the idempotency keys of counters may take.
 //!
 //! The shares keep one kind of data from crowding out the others. For example, a flood of tasks must not keep a client
-//! from acquiring a lock.
+//! from acquiring a lock. `Quota` is the total, `QuotaShares` divides it, and a `QuotaShare` is one of the parts.
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,9 @@ impl Quota {
     /// `others` are the real sizes. The result is at most seven eighths of what the other data leaves free. So tasks
     /// never take the last free space, although the size of a result is unknown when its task is accepted (D22 in
     /// `docs/internals/rules.md`).
+    ///
+    /// For example, with a quota of 100 MiB and 20 MiB of keys, tasks count for at most 70 MiB, even if their results
+    /// have grown to 150 MiB. So 10 MiB remain for new keys. Before cluster version 8, tasks count in full.
     pub(crate) fn charge(self, version: Version, tasks: u64, others: u64) -> u64 {
         if version < Version::V8 { tasks } else { tasks.min(Self(self.left(others)).for_backlog()) }
     }
@@ -50,8 +53,8 @@ impl Quota {
         self.0.saturating_sub(taken)
     }
 
-    /// If `refused` is the refusal that [`full`] returns, which names the default quota, replaces it with one that
-    /// names this quota.
+    /// Corrects the size in the message "the cluster is full". Code that does not know the cluster's quota refuses with
+    /// [`full`], whose message names the default quota. Any other refusal is returned unchanged.
     pub(crate) fn named_in(self, refused: Refused) -> Refused {
         if self != Self::default() && refused == full() { self.full() } else { refused }
     }
@@ -89,8 +92,10 @@ pub(crate) struct QuotaShare {
 }
 
 impl QuotaShares {
-    /// Returns the shares in this cluster version, if tasks and the idempotency keys of counters take this many bytes.
+    /// Returns the shares in this cluster version, given the bytes in use by tasks and by the idempotency keys of
+    /// counters (`marks`).
     pub(crate) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
+        // Before cluster version 3, the shares have no limits.
         if version < Version::V3 {
             let all = QuotaShare { taken: 0, limit: u64::MAX };
             return Self { tasks: all, marks: all };
@@ -113,6 +118,7 @@ impl QuotaShare {
         self.limit.saturating_sub(self.taken)
     }
 
+    /// Returns the usage and the limit of this share, as they are reported to operators.
     pub(crate) fn capacity(self, resource: Resource) -> Capacity {
         resource.at(self.taken, self.limit)
     }
@@ -139,7 +145,7 @@ impl QuotaShare {
     }
 }
 
-/// Returns the refusal of an operation that does not fit into the quota. Its message names the standard quota, which
+/// Returns the refusal of an operation that does not fit into the quota. Its message names the default quota, which
 /// [`Quota::named_in`] replaces with the actual one.
 pub(crate) fn full() -> Refused {
     Quota::default().full()

@@ -1,7 +1,12 @@
 //! The CPU time and the memory that the processes of a session use.
 //!
-//! The session is the Unix session of a command. Its *inner* sessions are the ones that its processes have started. A
-//! *mark* is a number that all descendants of the command inherit.
+//! A task's command, such as `make -j8`, runs as the *leader* of its own Unix session, and may start many processes.
+//! `sample` adds up their usage from `/proc` while the command runs. `final_processor_time` reads the CPU time once it
+//! has exited.
+//!
+//! A process can leave the session by starting a new one, which we call an *inner* session. Its usage still belongs to
+//! the command. `census::with_inner` finds such a process through its parent, or by its *mark*: a number that is stored
+//! as a resource limit of the command, so that all descendants inherit it.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,8 +25,7 @@ use crate::{ProcessMark, ProcessSample};
 /// only by its mark, and only a command that requests resources has a mark.
 pub(super) fn sample(leader: Pid, mark: Option<ProcessMark>) -> ProcessSample {
     let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
-    let members: BTreeMap<Pid, ProcessCounters> =
-        ids.filter_map(|id| Some((id, ProcessCounters::numbered(id)?))).collect();
+    let members: BTreeMap<Pid, ProcessCounters> = ids.filter_map(|id| Some((id, ProcessCounters::of(id)?))).collect();
     // The leader and the children of the members are known to exist. If `/proc` hides one of them, the sample is
     // incomplete.
     let mut known_ids = members.keys().copied().flat_map(proc::children_of).chain([leader]);
@@ -33,6 +37,7 @@ pub(super) fn sample(leader: Pid, mark: Option<ProcessMark>) -> ProcessSample {
         // sizes as its parent, and its memory is not counted again.
         if members.get(&member.parent).is_none_or(|parent| parent.sizes != member.sizes) {
             sample.memory_of_largest = sample.memory_of_largest.max(member.anonymous);
+            // This sum is an upper bound, because it counts a shared page once for each process.
             sample.memory_max += member.anonymous + member.shared;
             sample.processes.push(*id);
         }
@@ -72,8 +77,8 @@ struct ProcessCounters {
 }
 
 impl ProcessCounters {
-    /// Returns `None` for a thread, whose files repeat the counters of its process.
-    fn numbered(id: Pid) -> Option<Self> {
+    /// Reads the counters of a process. Returns `None` for a thread, whose files repeat the counters of its process.
+    fn of(id: Pid) -> Option<Self> {
         let status = read(&format!("/proc/{id}/status"));
         let pid = |name| field(&status, name)?.parse().ok().map(Pid::from_raw);
         if pid("Tgid:")? != id {
@@ -135,8 +140,8 @@ mod tests {
 
     #[test]
     fn a_thread_is_not_a_member() {
-        assert!(ProcessCounters::numbered(Pid::this()).is_some());
-        assert!(thread::spawn(|| ProcessCounters::numbered(nix::unistd::gettid()).is_none()).join().unwrap());
+        assert!(ProcessCounters::of(Pid::this()).is_some());
+        assert!(thread::spawn(|| ProcessCounters::of(nix::unistd::gettid()).is_none()).join().unwrap());
     }
 
     #[test]

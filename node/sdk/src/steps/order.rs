@@ -1,17 +1,20 @@
-//! The warning about a stored value that is read in another order.
+//! Warns when the stored value of a step contains a collection whose order changes between attempts.
 //!
-//! Each `HashSet` and `HashMap` has its own random order, and no decoder can set it. So a handler that loops over a
-//! stored set sees another order in each attempt. Most handlers do not depend on that order, so such a value is not
-//! refused.
+//! Suppose that a step returns a `HashSet`, and that the handler then runs a further step for each item. A later
+//! attempt decodes the stored set instead of running the first step again. Each `HashSet` and `HashMap` has its own
+//! random order, which no decoder can set, so that attempt reaches the further steps in a different order. Most
+//! handlers do not depend on that order, so such a value causes only a warning.
 
 use serde::Serialize;
 
 use super::active_step::{ActiveStep, quoted};
 
-/// Warns in the log of the task if the value has another order than its stored form, at most once per attempt.
+/// Warns in the log of the task if `is_reordered` says that the step's value was decoded in a different order than it
+/// was stored. It warns at most once per attempt.
 pub(super) fn warn_if_reordered(active: &ActiveStep<'_>, is_reordered: impl FnOnce() -> bool) {
-    let warning = &active.cx.journal().order_warning;
-    if warning.get().is_none() && is_reordered() && warning.set(()).is_ok() {
+    // The attempt sets this cell when it warns.
+    let warned = &active.cx.journal().order_warning;
+    if warned.get().is_none() && is_reordered() && warned.set(()).is_ok() {
         active.cx.log(format!(
             "warning: the value of the step {} is read in a different order than it was stored; if later code relies \
              on the order, use a BTreeSet or a BTreeMap instead of a HashSet or a HashMap",

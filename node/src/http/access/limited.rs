@@ -9,10 +9,14 @@
 //! *holder* has the permissions of the token, and knows if the token has *ended*: expired, or been revoked (see
 //! `holder`).
 //!
-//! `read` handles queries, `change` all other calls, and `keep` opens a session. Each first confirms that the token is
-//! valid: `confirm_by_cluster` fails if only this node's own copy of the data vouches for it. Then `judge`, or
-//! `CheckedRead::begin` for a query, refuses what the token forbids, and returns the unnamed objects. `check` looks up
-//! their names before the request is passed on.
+//! `read` handles queries, `change` all other calls, and `keep` opens a session. Each takes the same steps:
+//!
+//! 1. It confirms that the token is valid. A node's own copy of the tokens may be outdated, and is enough only for a
+//!    stale read. For all other requests, `confirm_by_cluster` requires that the cluster has confirmed the token.
+//! 2. It refuses what the token forbids, as far as the request itself shows that. This is done by `judge`, or by
+//!    `CheckedRead::begin` for a query. Both return the unnamed objects of the request.
+//! 3. It looks up the name of each unnamed object, and compares it with the token's prefix (`check`).
+//! 4. It passes the request on.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -94,7 +98,8 @@ impl Limited {
             }
         };
         if awaits_grant {
-            // A handler must not keep a lock or another primitive that was granted after the revocation.
+            // The token may have been revoked during the wait, so check it again. The client must not keep a lock or
+            // another primitive that was granted after the revocation.
             holder.confirm_now().await?;
         }
         Ok(answer)
@@ -141,9 +146,11 @@ impl Limited {
         if let CallWork::Write(Operation::Job(job, action)) = &mut work
             && depends_on_job(&holder.access, action)
         {
-            // The id keeps the request from affecting a later job with the same name.
+            // The permission depends on the job's tasks, so read the job and check it. Its id then keeps the request
+            // from affecting a later job with the same name.
             job.id = Some(Box::pin(self.check_job(job.clone(), action, timeout)).await?);
         }
+        // Record the token's name as the submitter, unless the cluster version is too old to store it.
         if let CallWork::Write(operation) = &mut work
             && operation.needs_submitter()
             && Box::pin(crate::compat::has_submitters(&self.client.clone().timeout(timeout))).await?

@@ -38,10 +38,11 @@ pub(super) struct InProcessNode {
     pub(super) node: NodeId,
     pub(super) clock: Clock,
     pub(super) client: Client,
+    /// The switch that freezes the guards of `client`, also those that the test holds outside the node's threads.
     pause: Arc<Pause>,
     /// `None` if the node was killed or shut down.
     process: Option<NodeProcess>,
-    /// The threads of a killed node, which may still be ending.
+    /// The threads of a killed node, which may still be ending, and the task that drops its `NodeRuntime`.
     dying: Option<(DyingThreads, JoinHandle<()>)>,
 }
 
@@ -59,7 +60,10 @@ impl InProcessNode {
     /// addition to the common ones.
     pub(super) async fn start(cluster: &TestCluster, index: usize, own: &NodeSettings) -> Result<Self, StartError> {
         own.check()?;
+        // The node has a name such as `n1`, and a clock of its own that shows the same date as the cluster's.
         let (common, name, clock) = (&cluster.common, names(&[index]), cluster.clock.sibling());
+
+        // Offer the common task types and the node's own. `missing_kinds` warns about task types without a handler.
         let mut handlers = common.handlers.by_kind().clone();
         handlers.extend(own.handlers.by_kind().clone());
         cluster.missing_kinds.add_handlers(&own.handlers);
@@ -72,16 +76,21 @@ impl InProcessNode {
             ..WorkerOffer::default()
         };
         let settings = runtime_settings(cluster, index, offer, clock.clone())?;
+
+        // Start the threads for the application's code, and then the node, which runs its handlers on them.
         let threads = Threads::start(&name, cluster.panics.clone()).map_err(start_errors::thread)?;
-        let handlers = Handlers::new(NAME.to_owned(), handlers, threads.handle().clone());
-        let client_of_handlers = handlers.client();
-        let handlers = Arc::new(Recording::new(handlers, index, &cluster.recorder));
-        let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
+        let executor = Handlers::new(NAME.to_owned(), handlers, threads.handle().clone());
+        let client_of_handlers = executor.client();
+        let recorded_executor = Arc::new(Recording::new(executor, index, &cluster.recorder));
+        let node_runtime = NodeRuntime::start(settings, recorded_executor).await.map_err(start::node_runtime)?;
         tokio::spawn(cluster.recorder.clone().follow(index, node_runtime.mastership()));
+
+        // The client needs the running node, so the handlers receive it only now, through a cell.
         let pause = Arc::<Pause>::default();
         let backend = OfNode { local: LocalBackend::new(&node_runtime), clock: clock.clone(), pause: pause.clone() };
         let client = Client::new(Arc::new(Recording::new(backend, index, &cluster.recorder)), cluster.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
+
         let hosts = start_application(cluster, own, &threads, &TestNode { index, client: client.clone() });
         let node = node_runtime.node();
         let process = Some(NodeProcess { threads, hosts, frozen: None, node_runtime });
@@ -169,6 +178,7 @@ fn start_application(cluster: &TestCluster, own: &NodeSettings, threads: &Thread
         });
     }
     tokio::spawn(cluster.missing_kinds.clone().watch(node.client()));
+    // An actor type of this node replaces a common one with the same name.
     let is_replaced = |common: &Hosted| own.hosted.iter().any(|own| own.kind == common.kind);
     let hosted = cluster.common.hosted.iter().filter(|common| !is_replaced(common)).chain(&own.hosted);
     ActorHosts::start(&node.client, &name, hosted.cloned())

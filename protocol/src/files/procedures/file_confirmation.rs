@@ -1,14 +1,17 @@
 //! The responses of a node to other nodes that look for a partner or count copies.
 //!
-//! A file's *partner* is the node that keeps its second copy. The caller's `Intent` says what it wants: `Look` only
-//! counts copies, `Pair` makes the two nodes each other's partner, and `Leave` hands the file over to this node because
-//! the caller is leaving. This node *confirms* a file by responding that it has the file.
+//! Suppose that node A has the output of a task, and wants node B to keep the second copy, as the file's *partner*. A
+//! asks B whether it has the file. If B has it, B *confirms* the file, and A may rely on that copy from then on.
+//! Otherwise A sends the file, and `admit` decides whether B takes it. This file is B's side, and A is the *caller*.
+//!
+//! The caller's `Intent` says what it wants: `Look` only counts copies, `Pair` makes the two nodes each other's
+//! partner, and `Leave` hands the file over to this node because the caller is leaving.
 //!
 //! `FileConfirmation` is a `Procedure`: it returns one request for I/O at a time (`Next::Ask`), and is resumed with the
 //! response. It makes these requests in order:
 //!
 //! * `Find` looks for the files on this disk.
-//! * `FindInStore` looks for the remaining files in the output store.
+//! * `FindInStore` looks for the remaining files in the output store, which is *the store* in this file.
 //! * `Change` moves confirmed files out of the directory `Spare`, whose files may be evicted, and deletes erased files.
 //! * `Sync` makes the confirmed files durable, if the caller is leaving.
 //!
@@ -50,7 +53,7 @@ pub(in crate::files) fn admit(
     if knowledge.departure.is_leaving(environment) {
         Err(LEAVING.into())
     } else if environment.part() == Part::Outside {
-        // This node stores no log.
+        // This node is neither a voter nor a learner.
         Err("it is not a voter".into())
     } else if knowledge.erasures.contains(file.id.task()) {
         Err(format!("{} is erased", file.id.task()))
@@ -68,6 +71,7 @@ pub(in crate::files) struct FileConfirmation {
     intent: Intent,
     /// The files that are on the disk with the right length.
     on_disk: Vec<DiskFile>,
+    /// The reply: the location of each file, in the order of the request.
     locations: Vec<FileLocation>,
     /// The confirmed files that are still to be made durable.
     unsynced: Vec<FileId>,
@@ -131,10 +135,12 @@ impl FileConfirmation {
                     deletions.push(file.id);
                     FileLocation::No
                 }
+                // The file is on this disk, but the ledger says that the output store has it, too.
                 Some(_) if cx.ledger.is_stored(file.id) => FileLocation::Stored,
                 Some(_) if self.intent == Intent::Look => FileLocation::Here,
                 Some(local) => {
-                    // For example, this node has cached an upload for its own commands.
+                    // The caller will rely on this copy, so it must leave the directory of evictable files. It is
+                    // there, for example, if this node has cached an upload for its own commands.
                     if local.dir == OutputDir::Spare && !mutants::is_on(Bug::ConfirmsEvictableCopies) {
                         moves.push((file.id, OutputDir::Copies));
                     }
@@ -163,7 +169,7 @@ impl FileConfirmation {
         } else {
             cx.ledger.pair(file.id, caller, self.intent);
         }
-        // Let the next repair put the file into the store.
+        // Make the file due now, so that the background repair puts it into the store.
         if cx.belongs_in_store(file.id) {
             cx.ledger.schedule(file.id, cx.now, Duration::ZERO);
         }

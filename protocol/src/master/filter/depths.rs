@@ -11,7 +11,7 @@
 //! number of depths. A depth is *closed* if the worker accepts no further task of that depth.
 //!
 //! No child starves: it competes only with attempts of its own depth, and these either run or wait for deeper tasks.
-//! [`Depth::MAX`] has no limit, because its tasks wait for each other.
+//! [`Depth::MAX`] has no limit, because deeper tasks have that depth, too, so its tasks wait for each other.
 
 use crate::master::ledger::{SlotsByDepth, WorkerLedger};
 use crate::master::worker_state::WorkerState;
@@ -21,7 +21,9 @@ use crate::waits::{Unfit, WaitEnd};
 
 /// The number of one worker's attempts at each depth, and the worker's limits for them.
 pub(in crate::master) struct DepthRoom {
+    /// The limits from the worker's offer: the most attempts of one depth, and the shallowest depth that it accepts.
     nesting: Nesting,
+    /// The number of attempts at each depth.
     loads: SlotsByDepth,
 }
 
@@ -30,7 +32,8 @@ pub(in crate::master) struct DepthRoom {
 pub(in crate::master) struct Depths(u64);
 
 impl DepthRoom {
-    /// Counts the attempts of a worker. Returns `None` if no parent waits there.
+    /// Counts the attempts of a worker. Returns `None` if no parent waits there, because its offer then has no limits
+    /// for depths.
     pub(in crate::master) fn of(worker: &WorkerState) -> Option<Box<Self>> {
         Some(Box::new(Self {
             nesting: worker.session.as_ref()?.offer.nesting?,
@@ -48,9 +51,12 @@ impl DepthRoom {
         let Nesting { per_depth, min_depth, .. } = self.nesting;
         let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
         let min_depth = if min_depth > Depth::TOP && is_on(Bug::EndsWithoutChildren) { Depth::MAX } else { min_depth };
-        // A depth is closed if it is at its limit, or shallower than `min_depth`. A worker that is ending sets
-        // `min_depth` so that it gets only children. For that comparison, a hook counts as a task without a parent.
+
+        // A depth is closed if it is at its limit, or shallower than `min_depth`. A worker that is shutting down sets
+        // `min_depth` so that it gets only children. Failure hooks have a special depth of their own, which `as_parent`
+        // maps to `TOP`, so such a worker refuses them like other tasks without a parent.
         let is_closed = |it: &Depth| it.as_parent() < min_depth || self.loads.0[it.index()] >= per_depth as usize;
+        // `bounded` yields all depths except `MAX`.
         Depths(Depth::bounded().filter(is_closed).map(|depth| 1_u64 << depth.index()).sum())
     }
 }
@@ -64,7 +70,7 @@ impl WorkerState {
 }
 
 impl Depths {
-    /// Refuses a task of one of these depths.
+    /// Returns the error `Unfit::DEPTH` if the task has one of these depths.
     pub(super) fn check(self, requirements: &Requirements) -> Result<(), Unfit> {
         Unfit::DEPTH.unless(!self.contains(requirements.depth))
     }
@@ -74,8 +80,8 @@ impl Depths {
     }
 }
 
-/// Returns the attempts whose end a rejected task waits for: attempts of the same depth, and the deeper ones for which
-/// these may be waiting.
+/// Returns the attempts that must end before the worker accepts a task whose depth is closed, to explain why the task
+/// waits. They are the attempts of the same depth, and the deeper ones for which these may be waiting.
 pub(super) fn end(requirements: &Requirements, ledger: &WorkerLedger) -> WaitEnd {
     ledger.end_of(|holding| holding.takes_slot() && holding.requirements.depth >= requirements.depth)
 }

@@ -1,13 +1,14 @@
-//! The master's part in limits. Rule M15 in `docs/internals/rules.md` has a worked example.
+//! Keeps a task that finds no worker from blocking the permits of a limit (M15 in `docs/internals/rules.md`).
 //!
 //! A task under a limit gets its permits before it gets a worker. Suppose that a task has the only permit of
 //! `database`, but needs a GPU, and no GPU is free. Other tasks that need only `database` would wait for nothing. So
 //! the master reports each task that has found no worker although other tasks could use its permits, and the state
-//! passes the permits on. This is called *passing over* the task.
+//! passes the permits on. This is called *passing over* the task, and `propose_passing_over` does it.
 //!
-//! The task may then have a *claim*: it is next in line for the permits. If a GPU becomes free while the other tasks
-//! still have the permits, the log rejects the task's grant. The master then reserves (*earmarks*) the GPU, so that it
-//! is still free when the permits return.
+//! The task must still run eventually, so the state may put it next in line for the permits. The code calls this a
+//! *claim*, which is unrelated to a claim for a lock. If a GPU becomes free while the other tasks still have the
+//! permits, the master grants the task, but the state rejects that grant. `earmark_for_claim` then reserves
+//! (*earmarks*) the GPU, so that it is still free when the permits return.
 
 use std::collections::BTreeSet;
 
@@ -23,46 +24,55 @@ pub(in crate::master) struct PassedOver {
     /// The tasks for which a `PassOver` is proposed. The periodic upkeep clears this set, so a lost proposal is
     /// repeated.
     proposed: BTreeSet<TaskId>,
-    /// True if no entry was applied since the last check.
+    /// True if no entry was applied since `propose_passing_over` last examined the tasks, so it would find nothing new.
     pub(in crate::master) is_current: bool,
 }
 
 impl Master {
-    /// Proposes to pass over the tasks that a complete placement has left without a worker, and whose permits other
-    /// tasks could use.
+    /// Proposes to pass over the tasks that have no worker, and whose permits other tasks could use. The master calls
+    /// this after it has assigned all tasks that it can.
     pub(in crate::master) fn propose_passing_over(&mut self, commands: &mut Vec<Command>) {
         let PassedOver { proposed, is_current } = &mut self.passed_over;
-        // The contested tasks hold permits that other tasks could use.
+        // `fresh` has the waiting tasks without an attempt. The contested ones hold permits that other tasks could use.
         let Some(contested) = self.live_tasks.fresh().contested() else {
             if !proposed.is_empty() {
                 proposed.clear();
             }
             return;
         };
+
         // Wait until the master has read the pending tasks that earlier masters have granted, and check only once after
         // each applied entry.
         if self.live_tasks.has_unread() || std::mem::replace(is_current, true) || is_on(Bug::WaitsWithPermits) {
             return;
         }
-        // A task with a grant in flight has found a worker. Of the others, only those that the last check has not
-        // proposed are proposed.
-        let left = contested.filter(|task| self.live_tasks.reserved_for(*task).is_none()).take(IN_FLIGHT_MAX).collect();
-        let known = std::mem::replace(proposed, left);
-        commands.extend(proposed.difference(&known).map(|&task| Command::Master(MasterCommand::PassOver { task })));
+
+        // A task has found a worker if a grant for it is in flight, in which case `reserved_for` returns that worker.
+        let without_worker =
+            contested.filter(|task| self.live_tasks.reserved_for(*task).is_none()).take(IN_FLIGHT_MAX).collect();
+        // Propose only the tasks that the previous check has not proposed.
+        let proposed_before = std::mem::replace(proposed, without_worker);
+        commands.extend(
+            proposed.difference(&proposed_before).map(|&task| Command::Master(MasterCommand::PassOver { task })),
+        );
     }
 
-    /// Turns a rejected grant into an earmark, if its task is next in line for the permits. Otherwise the permits would
-    /// be idle until such resources are free again. No slot is reserved, because that could stop all other work on a
-    /// small worker.
+    /// Handles a task that is held back while its grant is in flight, so that the state will reject the grant. If the
+    /// task is next in line for the permits, this reserves its resources at the worker of that grant. Otherwise another
+    /// task could take them, and the permits would be idle until such resources are free again. No slot is reserved,
+    /// because that could stop all other work on a small worker.
     pub(in crate::master) fn earmark_for_claim(&mut self, id: TaskId) {
         if let Some(priority) = self.live_tasks.fresh().priority_of_claimant(id)
             && let Some(node) = self.live_tasks.reserved_for(id)
             && let Some(worker) = self.workers.get(&node)
         {
+            // The worker's ledger lists what the master has assigned to it, which includes the grant in flight.
             let requirements = worker.ledger.iter().find(|it| it.task == Some(id)).map(|it| it.requirements.clone());
             let Some(requirements) = requirements.filter(|requirements| !requirements.resources.is_empty()) else {
                 return;
             };
+            // The earmark starts with no resources set aside. `set_lacks_permits` makes it stay although its task
+            // cannot start yet.
             self.workers.earmark(node, WaitingTask { id, priority, requirements }, Resources::default());
             self.workers.set_lacks_permits(id, true);
         }

@@ -1,12 +1,17 @@
 //! Removes tasks from the archive: at the end of their retention, at the archive's limits on age and size, and at an
 //! operator's request.
 //!
-//! A *bundle* is a set of archived tasks that share a file. It is *sealed* when it takes no more tasks. The *catalog*
-//! is the replicated list of bundles, and its *index* maps each task to its bundle. A `Run` is a range of task ids in
-//! that index.
+//! Archived tasks are stored in *bundles*, sets of tasks that share a file. Suppose that the tasks of a bundle have a
+//! retention period of one hour, and that the archive keeps results for a week:
 //!
-//! A bundle is *guaranteed* while one of its tasks is within its retention period or is needed by another task. Only
-//! bundles without a guarantee are removed by the limits.
+//! 1. For the first hour, the bundle is *guaranteed*: no limit may remove it. The guarantee is extended while another
+//!    task depends on one of its results.
+//! 2. Then `end_guarantee` ends the guarantee. If the submitters chose the hour themselves, it removes the bundle.
+//! 3. Otherwise `maintain_archive` removes the bundle after the week, or earlier if the archive or its index is too
+//!    large.
+//!
+//! The code changes only the *catalog*, the replicated list of bundles, and the nodes then adapt their files. The
+//! catalog's *index* maps each task to its bundle, and stores consecutive task ids as one `Run`.
 //!
 //! # Invariants
 //!
@@ -28,7 +33,7 @@ impl Tasks {
         self.archive.catalog.next_to_shrink_index(quota).map(|_| ClusterTime(0))
     }
 
-    /// Does a portion of the work on bundles and keys that is due at `time`.
+    /// Does a portion of the work that is due at `time`: frees expired idempotency keys, and removes or seals bundles.
     pub(crate) fn maintain_archive(&mut self, time: ClusterTime, quota: Quota) {
         self.expire_archived_keys(time);
         let due = |next: Option<(ClusterTime, u64)>| next.filter(|(due, _)| *due <= time).map(|(_, number)| number);
@@ -37,6 +42,7 @@ impl Tasks {
             if let Some(number) = due(catalog.guaranteed.get_min().copied()) {
                 self.end_guarantee(number, time);
             } else if let Some(number) = due(catalog.next_removal()).or(catalog.next_to_shrink_index(quota)) {
+                // A limit removes this bundle. `last_end` is the time at which the last of its tasks finished.
                 let last_end = catalog.bundles[&number].last_end;
                 // If the bundle is removed before the archive's own retention has passed, that is recorded, so that
                 // operators can see that the archive is too small.
@@ -45,6 +51,7 @@ impl Tasks {
                 }
                 self.remove_bundle(number);
             } else if let Some(number) = due(catalog.next_seal()) {
+                // The bundle has been open for long enough. Once sealed, it takes no more tasks.
                 catalog.seal(number, time);
             } else {
                 break;
@@ -58,6 +65,7 @@ impl Tasks {
     fn end_guarantee(&mut self, number: u64, now: ClusterTime) {
         let catalog = &mut self.archive.catalog;
         let bundle = &catalog.bundles[&number];
+        // The archive's own retention applies only if the submitters have not chosen a retention period (`keep`).
         let is_retained = !bundle.has_chosen_keep() && now < bundle.last_end + catalog.settings().retention;
         let is_in_bundle = |task| catalog.index.get(task).is_some_and(|place| place.bundle == number);
         let is_pinned = self.pins.pinned_among(bundle.ids.0..=bundle.ids.1).any(is_in_bundle);
@@ -77,7 +85,8 @@ impl Tasks {
     fn remove_bundle(&mut self, number: u64) {
         let catalog = &mut self.archive.catalog;
         catalog.remove(catalog.runs_of(number));
-        // Only a damaged snapshot can have counted tasks that the index lacks.
+        // Removing all its tasks has removed the bundle, too, unless it counts tasks that the index lacks. Only a
+        // damaged snapshot can cause that. The bundle and any content that it still has in memory are then dropped.
         if catalog.bundles.contains_key(&number) {
             catalog.take(number);
             catalog.frames.remove(&number);
@@ -99,7 +108,7 @@ impl Tasks {
         Ok(Answer::Count(self.remove_unpinned(tasks.iter().copied().collect())))
     }
 
-    /// Removes archived tasks with their keys, unless a task depends on them. Returns their number.
+    /// Removes archived tasks with their idempotency keys, unless a task depends on them. Returns their number.
     pub(in crate::tasks) fn remove_unpinned(&mut self, tasks: BTreeSet<TaskId>) -> u64 {
         let run_of = |task| self.archive.catalog.index.get(task).map(|place| Run::of(task, place));
         let runs: Vec<Run> = tasks.into_iter().filter(|task| !self.pins.has(*task)).filter_map(run_of).collect();
@@ -110,7 +119,7 @@ impl Tasks {
     }
 }
 
-/// The number of bundles that one `Expire` seals or removes.
+/// The number of bundles that one `Expire`, the master's command for due work, seals or removes.
 const BUNDLES_PER_COMMAND: usize = 16;
 
 /// The time for which the guarantee of a bundle is extended while a task depends on one of its results.

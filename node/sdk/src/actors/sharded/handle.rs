@@ -1,7 +1,11 @@
 //! The handle through which an application reaches the sharded actors of one kind.
 //!
-//! The *depth* of a call is the number of handlers that wait for it in a chain of nested calls. It is zero for a call
-//! from outside an actor or a task.
+//! `ShardedActors::send` and `call` encode a message, wait until the buffer for its key has capacity, and put it there.
+//! The buffers are in `OutgoingMessages`, whose background task sends them to the hosts of the actors.
+//!
+//! Each message has a *depth*: the number of handlers that wait for it in a chain of nested calls. It is zero for a
+//! call from outside an actor or a task. The depth prevents deadlocks. For example, a shard that is moving waits for
+//! its running handlers, so it must still accept the deeper calls for which these handlers wait.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -121,6 +125,7 @@ impl<M: Message> ShardedActors<M> {
     /// [`Error::ActorUnavailable`] if the buffer stays full for the timeout of the client, and [`Error::TooLarge`]. The
     /// message was not sent then. Later failures are logged, and counted by [`dropped`](Self::dropped).
     pub async fn send(&self, key: impl AsRef<str>, message: M) -> Result<(), Error> {
+        // `seal` encodes the message with the version 0, and splits off its reply port if it has one.
         let (key, (body, port)) = (checked_key(key.as_ref())?, envelope::seal(message, 0, MESSAGE_MAX)?);
         let depth = handler_depth().unwrap_or(0);
         self.kind.wait_for_capacity(&key, depth, self.client.call_timeout()).await?;
@@ -138,6 +143,8 @@ impl<M: Message> ShardedActors<M> {
     /// * With [`Error::NoHost`], [`Error::ActorUnavailable`], [`Error::Quota`] or [`Error::TooLarge`], the call has
     ///   not reached the actor.
     pub async fn call<R>(&self, key: impl AsRef<str>, message: impl FnOnce(RpcReplyPort<R>) -> M) -> Result<R, Error> {
+        // `seal` encodes the message, and splits off `port`, which stays in this process. ractor decodes the bytes that
+        // are sent to `port`, and delivers the value to `reply`.
         let (sender, reply) = oneshot::channel();
         let (body, port) = envelope::seal(message(sender.into()), 0, MESSAGE_MAX)?;
         let port = port.ok_or_else(envelope::no_call)?;
@@ -198,7 +205,8 @@ impl<M> std::fmt::Debug for ShardedActors<M> {
     }
 }
 
-/// Returns the [depth](protocol::sharding::Callers::depth) of a call that the present task makes, if it runs a callback.
+/// Returns the [depth](protocol::sharding::Callers::depth) of a call that the current Tokio task makes, if that task is
+/// running a callback of an actor, such as its message handler.
 fn handler_depth() -> Option<u8> {
     ActorLifecycle::current().map(|life| life.call_depth())
 }

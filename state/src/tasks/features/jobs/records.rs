@@ -1,16 +1,17 @@
 //! The stored rows of jobs, and the decisions that follow from one job's status.
 //!
-//! The tasks of a job are its *members*. A job is *open* while its client may add members, and *closed* afterwards. The
-//! job of a workflow's step has an *owner*, the workflow's task, and its members are that task's children.
-//!
-//! Each job has a `Job` row, a `Status` row, and a `Member` row for each member. The *weight* of a row is the number of
-//! bytes for which it counts against the quota. `numbered!` encodes each field after `and` with its number, and `V8`
-//! is the first cluster version that has the field.
+//! Suppose that a client creates the job `resize`, and adds 1,000 tasks to it, its *members*. The state then has one
+//! `Job` row with the settings, one `Status` row with the progress, and 1,000 `Member` rows. The job is *open* until
+//! the client declares that it has added all members, and *closed* afterwards. A workflow's step can create a job, too.
+//! The workflow's task is then the job's *owner*, and the members are its children.
 //!
 //! A job is *stopped* (`Status::stop`) if it starts no further members, for example because it was cancelled. It is
-//! *abandoned* if it has stayed open and idle for `IDLE_MAX`, because its client has not returned. Its *hook* is a task
-//! that the cluster submits after a failure. Work that may affect many members is done in small portions:
-//! `Status::next_maintenance` chooses the next one.
+//! *abandoned* if it has stayed open and idle for `IDLE_MAX`, because its client has not returned. Cancelling or
+//! removing all members in one command would take too long, so such work is done in small portions.
+//! `Status::next_maintenance` chooses the next portion.
+//!
+//! The file defines the three rows, then the decisions of `Status`, and finally the `weight` of each row: the number of
+//! bytes for which it counts against the quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::numbered::{Numbered as _, numbered};
 use crate::table::Row;
 use crate::types::{ClusterTime, JobId, TaskId};
 
+// Each field after `and` is preceded by its number in the encoding, and by the first cluster version that has it.
 numbered! {
     /// The part of a job that rarely changes. [`JobView`](super::JobView) describes the fields.
     #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +45,8 @@ numbered! {
         /// `docs/internals/rules.md`).
         7, V9 => pub(super) hook_prefix: Option<String>,
         /// The progress of a priority change, which is applied in portions: the number of the first member that does
-        /// not have the new priority yet, and the last task id from before the change.
+        /// not have the new priority yet, and the last task id from before the change. Tasks with greater ids were
+        /// added afterwards, so the change skips them.
         8, V9 => pub(super) priority_cursor: Option<(u64, TaskId)>,
         9, V10 => pub(super) submitter: Option<String>,
         /// The names of the jobs after which its creator wanted it to run.
@@ -70,7 +73,7 @@ pub(crate) struct Status {
     pub(super) changed: ClusterTime,
     /// True if members were running after the last change, so that the time since then counts towards `pace`.
     pub(super) is_busy: bool,
-    /// The sample of the job's speed.
+    /// A sample of the job's speed: how many members have recently finished, and in how much time.
     pub(super) pace: JobPace,
     /// The number of members that have failed or were lost since the last retry.
     pub(super) failures: u64,
@@ -104,7 +107,8 @@ pub(crate) struct Member {
     pub(super) source: Option<Arc<SourceLine>>,
 }
 
-/// The state of a member's task. Unlike the task's stage, it takes stopping attempts into account.
+/// The state of a member's task. Unlike the task's own state, it takes into account an attempt that has lost its
+/// grant but may still be running (a stopping attempt).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemberPhase {
     Pending,
@@ -242,7 +246,7 @@ impl MemberPhase {
 }
 
 impl Job {
-    /// Returns the size that the job counts for without its members, in bytes.
+    /// Returns the bytes for which the job counts against the quota, without its members.
     pub(super) fn bytes(&self) -> u64 {
         JOB_BYTES + (2 * self.name.len() + self.fields_size()) as u64
     }
