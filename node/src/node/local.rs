@@ -29,13 +29,16 @@ use crate::files::{self, Files};
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct LocalBackend {
     client: ClientHandle,
+    /// Carries the messages for sharded actors.
     router: Option<actors::router::Router>,
+    /// This node and its incarnation.
     host: protocol::state::Host,
     /// Reads the status of this node, which has the cluster version.
-    probe: StatusReader,
+    status_reader: StatusReader,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
     /// It is `None` until `watched` is called.
     watch_client: Option<WatchClient>,
+    /// The node's access to the files of tasks. It is empty until `reading` is called, and after the node has stopped.
     files: Weak<Files>,
 }
 
@@ -46,7 +49,7 @@ impl LocalBackend {
             client: node_runtime.client(),
             router: node_runtime.router(),
             host,
-            probe: node_runtime.probe(),
+            status_reader: node_runtime.probe(),
             watch_client: None,
             files: Weak::new(),
         }
@@ -57,9 +60,10 @@ impl LocalBackend {
         Self { files: Arc::downgrade(files), ..self }
     }
 
-    /// Lets other nodes of this machine watch this process. `Look` tells them its linked peers and its worker's
-    /// session, which they need to end that session if the process dies.
+    /// Lets other nodes of this machine watch this process, so that its sessions can end as soon as it dies.
     pub(super) fn watched(mut self, node_runtime: &NodeRuntime) -> Self {
+        // The watch client calls `look` repeatedly for the current linked peers, and for the session of this node's
+        // worker (`own`). `traces` is a live view of both.
         let traces = node_runtime.traces();
         let look =
             move || Some(Look { cluster: None, peers: traces.peers().into_iter().collect(), own: traces.session() });
@@ -86,10 +90,13 @@ impl Backend for LocalBackend {
         self.client.call(work, timeout).map(|result| result.map_err(Error::from)).boxed()
     }
 
+    /// Opens a session that the client actor renews until `end` is called.
     fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
         async move {
+            // `client::kept` turns the cluster's refusal into an error.
             let kept = client::kept(self.client.keep(opening, timeout).await?)?;
             if let Some(watch_client) = &self.watch_client {
+                // Ask the other nodes of this machine to watch this session, too.
                 watch_client.name(kept.id, kept.validity.clone());
             }
             Ok(kept)
@@ -105,6 +112,7 @@ impl Backend for LocalBackend {
         Some(self.host)
     }
 
+    /// Asks the node `holder` about the outputs of commands that it stores as files.
     fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
         files::ask_stored(self.files.clone(), holder, question).boxed()
     }
@@ -117,13 +125,14 @@ impl Backend for LocalBackend {
         self.router.clone()
     }
 
+    /// Returns the number of calls that are in progress.
     fn calls(&self) -> usize {
         self.client.calls()
     }
 
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         async {
-            let status = tokio::time::timeout(TIMEOUT, self.probe.status()).await.ok().flatten()?;
+            let status = tokio::time::timeout(TIMEOUT, self.status_reader.status()).await.ok().flatten()?;
             // A node that does not store the log (`Part::Outside`) does not know the cluster version.
             (status.part != Part::Outside).then_some(status.version)
         }

@@ -1,11 +1,17 @@
 //! The definition of a task: everything that its submitter decides.
 //!
-//! Submissions, schedules, undo records, replays and views carry it. [`TaskSpec`] and [`TaskPlan`] are public and never
-//! change, so a new fact is one more field of [`Options`].
+//! Suppose that a client submits a `resize` task that starts at 02:00 and belongs to the tenant `acme`. Its
+//! `TaskDefinition` has three parts: the *spec* has the task type and the input, the *plan* has the start time, and the
+//! *options* have the tenant. Schedules, undo tasks, replays and the responses about a task use the same type.
 //!
-//! In `Options`, the prefix `7, V8 =>` gives a field's number in the encoding, and the first cluster version that has
-//! the field. Some fields are not the submitter's choice: the replicated state sets them during the task's life,
-//! and a client that *claims* such a field by setting it is refused.
+//! [`TaskSpec`] and [`TaskPlan`] are public and never change, so each new setting is one more field of [`Options`]. The
+//! macro `numbered!` declares that type. Its first pair of braces, for required fields, is empty. In the second pair,
+//! the prefix `7, V8 =>` gives a field's number in the encoding, and the first cluster version that has the field.
+//! `PackedOptions` is the compact form in which the record of a task stores its options.
+//!
+//! Some options are not the submitter's choice. Their comments say "the state sets it": the replicated state fills them
+//! in during the task's life. `check_no_claims` refuses a client that sets one of them. A rule number such as D46
+//! refers to `docs/internals/rules.md`.
 
 pub(crate) mod changes;
 pub(crate) mod gpus;
@@ -51,7 +57,7 @@ pub struct TaskDefinition {
     pub spec: TaskSpec,
     /// The times, tasks and limits for which it waits.
     pub plan: TaskPlan,
-    /// All further facts.
+    /// All other settings, and the values that the replicated state adds.
     pub options: Options,
 }
 
@@ -83,8 +89,9 @@ numbered! {
         14, V8 => pub headers: BTreeMap<String, String>,
         /// The scheduled time for which it runs, if it belongs to a schedule. A replay has the same time.
         15, V8 => pub planned_at: Option<UnixTime>,
-        /// The submitter's choices for retries and time limits that cannot be told from the spec, because they equal
-        /// the standard values or have no field there. [`TaskDefinition::choose`] sets them.
+        /// The submitter's choices for retries and time limits that the spec cannot show, because they equal the
+        /// standard values or have no field there. They take precedence over a worker's defaults.
+        /// [`TaskDefinition::choose`] sets them.
         16, V8 => pub chosen: Option<Box<PolicyChoices>>,
         /// The defaults of the worker of its last attempt. Each grant replaces them.
         17, V8 => pub defaults: Option<Box<PolicyChoices>>,
@@ -98,9 +105,8 @@ numbered! {
         /// True if an attempt has changed one of its steps, or if it has inherited steps. Otherwise an attempt does not
         /// need to read any steps. The state sets it.
         23, V8 => pub has_steps: bool,
-        /// The earlier task whose step keys its steps reuse. Either it replays that task, or it has that task's
-        /// idempotency key, which the state has retired because work was undone (see `retired_keys`). The state sets
-        /// it.
+        /// The earlier task whose step keys its steps reuse. Either this task replays that task, or it was submitted
+        /// with the same idempotency key after work was undone (see `retired_keys`). The state sets it.
         24, V8 => pub resumes: Option<Box<Resumed>>,
         /// True if it is a child in a workflow: it is a member of a job that a step of its parent has created. The
         /// state sets it.
@@ -130,13 +136,14 @@ numbered! {
         35, V9 => pub restarts: u32,
         /// True if it retries for hours by default, because it undoes a step (W7). The state sets it.
         36, V9 => pub is_patient: bool,
-        /// True if it is a run of a schedule that has restarted. The restart has removed its steps, so this records
-        /// that the run has begun (W13). The state sets it.
+        /// True if a schedule has submitted it, and it has since restarted itself. A run of a schedule counts as begun
+        /// once it has a step. The restart has removed the steps, so this field keeps that fact (W13). The state sets
+        /// it.
         37, V9 => pub is_begun_run: bool,
         /// The GPUs that were granted to its last attempts, by attempt number. The state sets it.
         40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
-        /// The beginning of the command line of a done command, in JSON (D53). The state sets it, and removes it from
-        /// the options in answers.
+        /// The beginning of its command line, in JSON, if it has run a command and is done (D53). The state sets it,
+        /// and removes it from the options in responses.
         41, V9 => pub input_start: Option<Box<[u8]>>,
         /// Finished steps that a replay keeps, although it would run them again. The state does not store them.
         42, V10 => pub kept_steps: Vec<String>,
@@ -166,12 +173,15 @@ impl TaskDefinition {
     /// the work, and not to one submission.
     #[must_use]
     pub fn into_replay(self, dead: TaskId) -> Self {
+        // Each option has an owner. `up_to` keeps the options of `Work` and of the owners before it, and clears the
+        // others.
         let options = Options { replay_of: Some(dead), ..self.options.up_to(OptionOwner::Work) };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
     }
 
     /// Sets the time for which the record stays after the end, even if the task is dead.
     pub fn choose_keep(&mut self, keep: Duration) {
+        // Any other duration in the spec is evidently a choice, so only the default needs the flag.
         (self.spec.keep, self.options.has_chosen_keep) = (keep, keep == STANDARD_KEEP);
     }
 
@@ -198,6 +208,7 @@ impl TaskDefinition {
         self.plan.limits.check()?;
         let options = PackedOptions::from(self.options.clone());
         check_no_claims(&options)?;
+        // Only a replay may name steps to repeat or to keep. The 0 fills the number of the refusal, which is unused.
         let names_steps = self.options.from_step.is_some() || !self.options.kept_steps.is_empty();
         require(!names_steps || self.options.replay_of.is_some(), RefusalCode::CLAIMED_STEPS, 0)?;
         check_survival(self.options.survive_outage, &self.spec, Some(&self.plan))?;
@@ -225,18 +236,24 @@ impl Options {
 
     /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
     pub(crate) fn check(&self) -> Result<(), Refused> {
+        // Refuse the fields of a later release, because replicas that do not know them would diverge.
         self.check_known()?;
         check_headers(&self.headers)?;
         self.resources.check()?;
         check_size(self.uploads.len(), Upload::MAX_PER_TASK)?;
+        // Check the idempotency keys of the earlier tasks that this task refers to.
         self.resumes
             .iter()
             .chain(&self.origin)
             .filter_map(|first| first.once_key.as_deref())
             .try_for_each(check_key)?;
+
+        // Check the hooks. The task of a hook cannot have a hook of its own.
         self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
         require(self.hook_for.is_none() || self.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
         self.on_failure.iter().try_for_each(PackedHook::check)?;
+
+        // Check the settings for attempts, and finally the lengths of all names.
         self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());

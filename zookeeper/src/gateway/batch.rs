@@ -1,9 +1,18 @@
-//! A batch: the requests of one connection that go through the log in one call.
+//! A batch: consecutive requests of one ZooKeeper connection that the gateway sends to the cluster in one *call*, a
+//! single request with a list of transactions.
 //!
 //! Suppose that a client sends a write, a read and another write without waiting. The read must see the first write and
 //! not the second. So it gets a *read point*: an empty transaction between the writes, at which the replica hands over
 //! a copy of the tree. The watches of such a read are set at that position among the changes, and later events wait
 //! behind its reply. The client then sees what it would see if each request had waited for the one before it.
+//!
+//! The gateway uses a batch in this order:
+//!
+//! 1. `gather` takes the requests from the connection's queue, and returns the transactions for the call.
+//! 2. The local replica applies the transactions, and reports their changes. At each read point among these changes,
+//!    `reach` stores the copy of the tree. Watch events that occur after it wait in `held_events`.
+//! 3. `finish` stores the results when the call returns. This may happen before or after step 2.
+//! 4. `next` returns the replies and the waiting events, in the order in which the client must receive them.
 
 use std::collections::VecDeque;
 
@@ -20,8 +29,8 @@ use crate::znodes::Znodes;
 #[derive(Debug, Default)]
 pub(super) struct RequestBatch {
     /// One entry for each transaction of the call, in order: a write, or the reads at one read point.
-    turns: VecDeque<BatchTurn>,
-    /// The result of each entry of `turns`, once the call has returned.
+    parts: VecDeque<BatchPart>,
+    /// The result of each entry of `parts`, once the call has returned.
     results: VecDeque<TreeResult>,
     /// The reads that set watches, for each read point that the changes from the replica have not reached yet.
     unreached: VecDeque<Vec<Request>>,
@@ -29,13 +38,13 @@ pub(super) struct RequestBatch {
     reached: VecDeque<ReadPoint>,
     /// The number of requests without a reply.
     outstanding: usize,
-    /// The memory of all turns, in bytes.
+    /// The memory of all parts, in bytes.
     bytes: usize,
 }
 
-/// The requests that belong to one transaction of the call. This is unrelated to the turns of actors.
+/// The requests that belong to one transaction of the call.
 #[derive(Debug)]
-enum BatchTurn {
+enum BatchPart {
     Write(PendingWrite),
     /// Reads that follow each other.
     Reads(VecDeque<Arrival>),
@@ -51,8 +60,10 @@ pub(super) struct PendingWrite {
     pub(super) write: Write,
 }
 
+/// A read point that the replica has reached.
 #[derive(Debug)]
 struct ReadPoint {
+    /// The copy of the tree at this point.
     znodes: Znodes,
     /// The frames of the events between this point and the next one.
     events: BytesMut,
@@ -88,11 +99,14 @@ impl RequestBatch {
     ) -> Option<(Self, Vec<Vec<TreeStep>>)> {
         let (mut batch, mut transactions, mut log_bytes) = (Self::default(), Vec::new(), 0);
         while requests.has_writes() {
+            // Each iteration takes one write, together with the reads that precede it. Count these reads first.
             let reads = requests.iter().take_while(|next| fits_between_writes(next.op)).count();
             let Some(next) = requests.iter().nth(reads).filter(|next| Request::is_write(next.op)) else { break };
             if reads > 0 && batch.unreached.len() >= limits.read_points {
                 break;
             }
+
+            // Translate the write into the steps of a transaction, if it fits. `size` is their size in the log.
             let bytes_left =
                 if transactions.is_empty() { limits.first_write } else { BATCH_MAX.saturating_sub(log_bytes) };
             let planned =
@@ -102,12 +116,14 @@ impl RequestBatch {
             // The memory is at least the size of the frame: the parts of a `multi` after an invalid one become no step,
             // so `size` omits them, but the reply still needs an entry for each.
             let (pending, bytes) = (PendingWrite { xid: next.xid, at: next.at, write }, size.max(next.frame.len()));
+
+            // Move the requests into the batch. The empty transaction is the read point.
             if reads > 0 {
                 batch.add_reads(std::iter::from_fn(|| requests.pop()).take(reads).collect());
                 transactions.push(Vec::new());
             }
             requests.pop();
-            batch.turns.push_back(BatchTurn::Write(pending));
+            batch.parts.push_back(BatchPart::Write(pending));
             transactions.push(steps);
             (log_bytes, batch.bytes, batch.outstanding) =
                 (log_bytes + size, batch.bytes + bytes, batch.outstanding + 1);
@@ -115,18 +131,20 @@ impl RequestBatch {
         (!transactions.is_empty()).then_some((batch, transactions))
     }
 
+    /// Appends consecutive reads that share one read point.
     fn add_reads(&mut self, reads: VecDeque<Arrival>) {
         let decoded = reads.iter().filter_map(|read| Request::decode(&read.frame).ok());
         self.unreached.push_back(decoded.filter(|read| watched_path(read).is_some()).collect());
         self.outstanding += reads.len();
+        // A read counts twice, because `unreached` may hold a decoded copy of it.
         self.bytes += READ_POINT_BYTES + reads.iter().map(|read| 2 * read.bytes()).sum::<usize>();
-        self.turns.push_back(BatchTurn::Reads(reads));
+        self.parts.push_back(BatchPart::Reads(reads));
     }
 
-    /// Records the results of the transactions. Returns false if they belong to another batch.
+    /// Records the results of the transactions. Returns false if their number does not match this batch.
     pub(super) fn finish(&mut self, results: Vec<TreeResult>) -> bool {
         self.results = results.into();
-        self.results.len() == self.turns.len()
+        self.results.len() == self.parts.len()
     }
 
     /// Records the next read point. Returns the reads whose watches begin there.
@@ -138,16 +156,16 @@ impl RequestBatch {
 
     /// Removes the next thing to send. The caller has waited for the results and for all read points.
     pub(super) fn next(&mut self) -> Option<NextSend> {
-        if let Some(BatchTurn::Reads(reads)) = self.turns.front_mut()
+        if let Some(BatchPart::Reads(reads)) = self.parts.front_mut()
             && let Some(read) = reads.pop_front()
         {
             self.outstanding -= 1;
             return Some(NextSend::Read(read, self.reached.front()?.znodes.clone()));
         }
-        match (self.turns.pop_front()?, self.results.pop_front()?) {
+        match (self.parts.pop_front()?, self.results.pop_front()?) {
             // All reads at this point are answered, so the events that have waited behind them follow.
-            (BatchTurn::Reads(_), _) => Some(NextSend::Events(self.reached.pop_front()?.events)),
-            (BatchTurn::Write(pending), result) => {
+            (BatchPart::Reads(_), _) => Some(NextSend::Events(self.reached.pop_front()?.events)),
+            (BatchPart::Write(pending), result) => {
                 self.outstanding -= 1;
                 Some(NextSend::Write(pending, result, self.reached.front().map(|point| point.znodes.tree.revision())))
             }
@@ -165,7 +183,7 @@ impl RequestBatch {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.turns.is_empty()
+        self.parts.is_empty()
     }
 
     pub(super) fn outstanding(&self) -> usize {

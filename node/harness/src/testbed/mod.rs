@@ -5,6 +5,10 @@
 //! knows only its own node, and shares all faults with it, as if the two were on one machine. A *plain node* is a
 //! `tenure node` process, which does not embed the user's program. A node and its sidecar have the same index.
 //!
+//! Besides killing, freezing and partitioning processes, a test can disturb the *proxies* through which a program
+//! reaches other services, such as its database. The `Wiring` of a program has these proxies, and the ports at which
+//! the program listens.
+//!
 //! A *schedule* is a random series of faults (see `chaos`). It injects them through the trait `Target`, and tests that
 //! inject faults by hand use the same operations.
 //!
@@ -107,6 +111,7 @@ impl Testbed {
         for index in 0..self.processes.len() {
             let mut sidecar = Sidecar::new(program.clone(), application.clone(), &self.processes, index)?;
             sidecar.start()?;
+            // Write each later fault into the sidecar's log, too, where it appears between the program's own lines.
             self.timeline.mark_in(sidecar.log.clone());
             self.sidecars.push(sidecar);
         }
@@ -197,6 +202,7 @@ impl Testbed {
     ///
     /// If one of them has failed before, or now hangs, panics or fails.
     pub async fn shut_down_copies(&mut self) -> Result<(), Diagnostic> {
+        // An earlier failure is returned only at the end, so that the copies are shut down in any case.
         let (earlier, copies) = (self.supervise(), Vec::from_iter(0..self.sidecars.len()));
         self.begin_shutdowns(&copies);
         for sidecar in &self.sidecars {
@@ -204,6 +210,7 @@ impl Testbed {
         }
         let healed = self.processes.heal().map_err(Diagnostic::from);
         let verdict = self.await_shutdowns(&copies).await;
+        // Record that the test has stopped these programs, so that `supervise` does not take that for an exit.
         copies.into_iter().for_each(|index| self.forget_program(index));
         earlier.and(verdict).and(healed)
     }
@@ -302,6 +309,7 @@ impl Testbed {
         None
     }
 
+    /// Returns the error for a node that has not become ready in time, or whose sidecar does not listen at a port.
     async fn not_ready(&mut self, index: usize) -> Diagnostic {
         let port = self.wiring(index).closed_port().await.filter(|_| !self.sidecars.is_empty());
         let Some(port) = port else { return self.processes.not_ready(index, self.rules.timeout).await.into() };
@@ -336,6 +344,7 @@ impl Testbed {
     /// Returns the holder of a granted lock with the index of its node. Returns `None` if the holder is not the user's
     /// program, but the test or another client.
     fn holder_of(&self, grant: &Grant) -> Option<Holder> {
+        // A program that embeds a node is recognised by the node's id, and a sidecar by its process id.
         let node = match grant.host {
             Some(host) => Some(*self.index_by_node_id.get(&host.to_string())?),
             None if self.sidecars.is_empty() => return None,
@@ -385,6 +394,7 @@ impl Target for Testbed {
     fn kill(&mut self, nodes: &[usize]) {
         self.changing(|testbed| {
             for &index in nodes {
+                // If the program has exited already, record that in the timeline before the kill hides it.
                 testbed.note_missed_exit(index);
                 testbed.program(index).into_iter().for_each(|child| child.signal(Signal::SIGKILL));
             }
@@ -424,6 +434,7 @@ impl Target for Testbed {
         });
     }
 
+    /// Interrupts or restores the network between two nodes.
     fn set_cut(&mut self, pair: (usize, usize), is_cut: bool) -> Result<bool, Diagnostic> {
         Ok(self.changing(|testbed| testbed.processes.set_cut(pair, is_cut))?)
     }
@@ -432,6 +443,7 @@ impl Target for Testbed {
         self.wiring(0).has_proxies()
     }
 
+    /// Returns the environment variable of a proxy to which the program has not connected at any node.
     fn unused_proxy(&self) -> Option<String> {
         let mut unused = self.wiring(0).unused_proxies();
         for index in 1..self.processes.len() {
@@ -454,6 +466,8 @@ impl Target for Testbed {
         Ok(())
     }
 
+    /// Keeps watching after the last fault, until that fault can excuse no further exit. Until then, a program is *on
+    /// probation*: if the fault has broken it, it may exit only some time after its restart.
     async fn await_probation(&mut self) -> Result<(), Diagnostic> {
         while (0..self.supervised.len()).any(|index| self.is_on_probation(index)) {
             self.wait(SUPERVISE_EVERY).await?;
@@ -461,6 +475,8 @@ impl Target for Testbed {
         self.settle().await
     }
 
+    /// Waits until the running nodes work, as far as the remaining faults allow. A timeout fails only a test that has a
+    /// program.
     async fn settle(&mut self) -> Result<(), Diagnostic> {
         match self.await_ready().await {
             // The user of `tenure dev` may have frozen a node from another terminal.

@@ -28,22 +28,29 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(uploads::SEND, take_part);
 }
 
+/// Records the announced uploads in the replicated state, and returns the hashes of the ones that the client must send.
 async fn announce(
     state: HttpState,
     headers: HeaderMap,
     (): (),
     body: UnparsedBody<NewUploads>,
 ) -> HandlerResult<MissingUploads> {
+    // `counted` refuses a body with too many list entries before it is parsed.
     let NewUploads { uploads: announced, owner, .. } = parsed(body::counted(body, &shapes::UPLOADS)?)?;
     let lengths = announced.iter().map(|upload| Ok((uploads::hash(&upload.sha256)?, upload.bytes)));
     let lengths = lengths.collect::<HandlerResult<BTreeMap<_, _>>>()?;
     let keys = Vec::from_iter(lengths.keys().copied().map(UploadKey::Hash));
+
+    // Write the announcement, and read the resulting records back. The owner is the job or schedule whose prefix pays
+    // for the uploads. Without one, the task type of commands takes its place.
     let announcement = Announcement::new(owner.unwrap_or_else(|| exec::KIND.to_owned()), lengths);
     let client = state.client(&headers);
     state.answer(client.write(Operation::Announce(Box::new(announcement)))).await?;
     let recorded = state.answer(records::uploads(&client, &keys)).await?;
+
+    // Find out which uploads have a copy already. `copies` asks the voters, and the node that is paired with each file.
+    // No particular node is known to have an upload, so this node is named.
     let recorded = Vec::from_iter(recorded.into_iter().flatten().map(|file| (state.node.identity().node, file)));
-    // Find out which uploads have a copy already. The client must send the others.
     let copies = files_of(&state)?.copies(&recorded).await;
     let missing = recorded.iter().zip(copies).filter(|(_, copies)| matches!(copies, Copies::Missing | Copies::Unknown));
     let mut answer = MissingUploads::default();
@@ -65,6 +72,7 @@ async fn take_part(
         Diagnostic::new(Code::NotFound, "this upload was not announced, or its announcement has expired")
             .hint("announce it with POST /v1/uploads")
     })?;
+    // All parts of one transfer have the same number, and `offset` is the position of this part in the upload.
     let (transfer, offset) = (part.query.transfer.unwrap_or_default(), part.query.offset.unwrap_or_default());
     files_of(&state)?.take_upload(file, transfer, offset, part.bytes?).await.map_err(|error| refusal(&error))
 }

@@ -8,20 +8,23 @@
 //! collected, and the free part of the first resource that it still lacks. So a task that waits for a GPU keeps no CPU
 //! idle (M4 in `docs/internals/rules.md`).
 //!
-//! A *waiting parent* is an attempt that keeps its resources while it waits for its children. An earmark is **behind
-//! parents** if such parents hold the resources that it lacks. Their children must be able to run, so such an earmark
-//! is **weak**: it blocks only tasks that have no parent, such as further parents (M5). The earmark of a task that
-//! waits for the permits of a limit is weak, too; see `permits`.
+//! The attempts on the chosen worker may never end. So the task may earmark one more worker in each *period* of its
+//! wait. The periods end 10, 20, 40, … minutes after its first earmark.
 //!
-//! A *placement* is one pass that assigns ready tasks to workers, and it creates most earmarks. The exception is a task
-//! under a limit that is behind parents at every worker. It returns its permits, because the children of those parents
-//! may need them. The task is then in no queue and no placement sees it, so the periodic `review_earmarks` chooses a
-//! worker for it.
+//! `Earmarks` is the table of all earmarks. Most are added during a *placement*, the pass in which the master assigns
+//! ready tasks to workers. The methods of `ClusterView` tell at which workers an earmark is useful, and
+//! `review_earmarks` periodically removes the useless ones. Earmarks exist only in the master's memory. The next master
+//! creates them again before it lets a task overtake.
 //!
-//! The wait of a task is divided into **periods**, which end 10, 20, 40, … minutes after its first earmark. In each
-//! period, the task may earmark one more worker.
+//! # Waiting parents
 //!
-//! Earmarks exist only in the master's memory. The next master creates them again before it lets a task overtake.
+//! Now suppose that 2 of the 8 CPUs belong to a *waiting parent*, an attempt that keeps its resources while it waits
+//! for its children. The large task is then *behind parents*. If it kept the other 6 CPUs, the children could not run,
+//! and the parent would never end. So its earmark is *weak*: it blocks only tasks that have no parent, such as further
+//! parents (M5). The earmark of a task that waits for the permits of a limit is weak, too.
+//!
+//! A task that is behind parents at every worker also returns its permits, because the children may need them. It is
+//! then in no queue and no placement sees it, so `review_earmarks` chooses a worker for it.
 //!
 //! # Invariants
 //!
@@ -44,8 +47,8 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmarks {
-    /// True if earmarked resources count as *spare*, that is, available to other tasks. Only a task with a time limit
-    /// may borrow them while the earmark still collects, so this is false until the first such task appears.
+    /// True if `spare_resources` includes the earmarked resources. A task with a time limit may borrow them while the
+    /// earmark still collects, so the master sets this when it sees the first such task.
     pub(in crate::master) are_spare: bool,
     /// The earmarks of each worker, in their order.
     by_worker: BTreeMap<NodeId, Vec<Earmark>>,
@@ -82,7 +85,7 @@ impl Earmarks {
         self.by_job.extend(task.requirements.job.map(|job| (job, task.id)));
     }
 
-    /// Records whether a task waits for the permits that it has claimed.
+    /// Records whether a task still waits for the permits of its limits, which makes its earmarks weak.
     pub(in crate::master) fn set_lacks_permits(&mut self, task: TaskId, lacks_permits: bool) {
         for node in self.by_task.get(&task).into_iter().flat_map(|earmarker| &earmarker.nodes) {
             let own = self.by_worker.get_mut(node).into_iter().flatten().filter(|it| it.task == task);
@@ -137,13 +140,14 @@ impl Earmarks {
         let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
         for index in 0..earmarks.len() {
             let (earlier, rest) = earmarks.split_at_mut(index);
-            // `with_margin` adds any resources that must stay free beside this task.
+            // The margin is the memory and the devices that the task must leave for the children of waiting parents.
             let wanted = resource_holders.with_margin(&self.by_task[&rest[0].task].task.requirements);
             rest[0].update(&wanted.resources, earlier, forecast);
         }
     }
 
-    /// Returns the spare part of a worker's free resources.
+    /// Returns the part of a worker's free resources that other tasks may be able to use. Unless `are_spare` is set,
+    /// that excludes the amounts that the earmarks withhold.
     pub(in crate::master) fn spare_resources(&self, node: NodeId, mut free: Resources) -> Resources {
         self.at(node).filter(|_| !self.are_spare).for_each(|earmark| earmark.withhold(&mut free));
         free
@@ -187,7 +191,9 @@ impl ClusterView<'_> {
     /// Returns true if a task with these requirements can start at this worker once enough attempts have ended there.
     pub(in crate::master) fn can_collect(&self, node: NodeId, requirements: &Requirements) -> bool {
         let offer = self.workers.offers().offer(node);
-        // A worker is *ruled out* if it has declined such a task, and another suitable worker has not.
+        // A worker is *ruled out* if it has declined such a task, and another suitable worker has not. It has no *room
+        // at a depth* if it accepts no further task of that nesting level. An earmark would then only block the
+        // children of its waiting parents.
         offer.is_some_and(|offer| requirements.is_met_by(offer))
             && !self.is_ruled_out(node, requirements)
             && self.workers[&node].has_room_at_depth(requirements)
@@ -195,10 +201,12 @@ impl ClusterView<'_> {
 
     /// Returns true if a task with these requirements can start at some worker, even if no waiting parent ends.
     pub(super) fn can_collect_anywhere(&self, requirements: &Requirements) -> bool {
+        // `narrowest` is the smallest indexed group of workers that includes all suitable ones.
         let mut nodes = self.workers.offers().narrowest(requirements).into_iter().flat_map(OfferGroup::workers);
         nodes.any(|node| self.can_collect(node, requirements) && !self.is_behind_parents(node, requirements))
     }
 
+    /// Returns true if the task cannot get its resources at this worker before a waiting parent has ended there.
     fn is_behind_parents(&self, node: NodeId, requirements: &Requirements) -> bool {
         self.workers.offers().offer(node).is_some_and(|offer| {
             let wanted = ResourceHolders::new(offer, &self.workers[&node].ledger).with_margin(requirements);
@@ -208,10 +216,13 @@ impl ClusterView<'_> {
 
     /// Returns new earmarks for the tasks that have given their permits back because of waiting parents.
     fn earmarks_without_permits(&self) -> Vec<(NodeId, WaitingTask)> {
+        // `blocked` returns such tasks, but only the first of those with the same requirements.
         let mut blocked = self.live_tasks.blocked().filter(|_| !is_on(Bug::EarmarksOnlyWithPermits)).peekable();
         if blocked.peek().is_none() {
             return Vec::new();
         }
+
+        // Each task gets the first worker with waiting parents at which it may collect its resources.
         let (offers, earmarks) = (self.workers.offers(), self.workers.earmarks());
         let has_parents = |node: &NodeId| offers.offer(*node).is_some_and(|offer| !offer.held_by_parents.is_empty());
         let with_parents: Vec<NodeId> = offers.all().workers().filter(has_parents).collect();
@@ -230,15 +241,19 @@ impl Master {
     /// permits, which no placement sees.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
         let (cluster, job_room) = (self.cluster_view(now), self.live_tasks.job_room());
-        // A claimant is next in line for the permits of a limit, and keeps its earmark until it gets them.
+        // A claimant is a task for which its limits reserve their next permits. It keeps its earmark until it gets
+        // them.
         let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
             cluster.live_tasks.fresh().priority_of_claimant(*id).is_some()
                 && cluster.workers.earmarks().lacks_permits(*id)
                 && !cluster.live_tasks.pauses().is_paused(&requirements.kind)
         };
+        // `may_earmark` is true for a task that is ready or has returned its permits, unless its kind is paused. The
+        // task's job, if it has one, must also be allowed to start a further member.
         let may_start = |task: &WaitingTask| {
             (cluster.live_tasks.may_earmark(task) || is_claimant(task)) && job_room.has(task.requirements.job)
         };
+
         // A task that may not start loses all its earmarks. Any other task loses those at which it cannot collect its
         // resources.
         let (mut cannot_start, mut unusable) = (Vec::new(), Vec::new());
@@ -256,7 +271,8 @@ impl Master {
         }
         let mut new = cluster.earmarks_without_permits();
         new.retain(|(_, task)| may_start(task));
-        // An earmark or a period may have ended.
+
+        // Apply the decisions. An earmark or a period may have ended, so other tasks may fit in the next placement.
         self.needs_placement |= !self.workers.earmarks().by_task.is_empty();
         for task in cannot_start {
             self.workers.end_earmarks(task);

@@ -33,6 +33,7 @@ def wrapped_by(wrapper: object, cls: type[T]) -> Iterator[T]:
 
 def is_transparent(wrapper: Any) -> bool:
     """Return true if a wrapper certainly passes on all arguments as they are, and adds none."""
+    # This package's own wrapper, the task function, declares it with a class attribute.
     return hasattr(type(wrapper), "_is_transparent") or only_passes_on(wrapper, also_positional=True)
 
 
@@ -53,20 +54,25 @@ def only_passes_on(wrapper: Any, *, also_positional: bool = False) -> bool:
         return False
     wrapped = vars(wrapper).get("__wrapped__")
     callees = [name for name, value in zip(code.co_freevars, _enclosed(wrapper)) if value is wrapped]
-    # The call is recognised by the operands of its five instructions. If the checked names appear nowhere else, the
-    # wrapper only passes them on. The instructions are: load the callee, load `args`, build an empty dictionary, load
-    # `kwargs`, and merge.
+
+    # The call `wrapped(*args, **kwargs)` compiles to five instructions: load the callee, load `args`, build a
+    # dictionary of 0 items, load `kwargs`, and merge it into that dictionary (operand 1). Count the places at which the
+    # operands of five consecutive instructions match.
     call_patterns = [[callee, args, 0, kwargs, 1] for callee in callees]
     operands = [one.argval for one in dis.get_instructions(code) if one.opname != "PUSH_NULL"]
     call_count = sum(operands[at : at + 5] in call_patterns for at in range(len(operands)))
-    uses = [name for one in operands for name in (one if isinstance(one, tuple) else [one])]
-    return call_count > 0 and all(uses.count(name) == call_count for name in checked_names)
+
+    # If the checked names appear nowhere else, the wrapper only passes them on. An instruction that handles two
+    # variables has a tuple of their names as its operand.
+    mentions = [name for operand in operands for name in (operand if isinstance(operand, tuple) else [operand])]
+    return call_count > 0 and all(mentions.count(name) == call_count for name in checked_names)
 
 
 def is_same_code(first: object, second: object) -> bool:
     """Return true for one function, and for two with equal code that enclose the same objects."""
     if first is second or type(first) is not FunctionType or type(second) is not FunctionType:
         return first is second
+    # For each function, list the identities of its globals, the values in its closure, and its default arguments.
     held = [
         [*map(id, (one.__globals__, *_enclosed(one), *(one.__defaults__ or ()), *(one.__kwdefaults__ or {}).values()))]
         for one in (first, second)
@@ -80,7 +86,8 @@ def _held_by(wrapper: Any) -> list[object]:
         return [wrapper.__wrapped__]  # The package `wrapt` keeps it outside of the attributes.
     attributes = {}
     with suppress(AttributeError):
-        if inspect.getattr_static(wrapper, "__class__") is vars(object)["__class__"]:  # A proxy replaces it.
+        # A proxy, such as a lazy object, overrides `__class__`. Its attributes are not searched.
+        if inspect.getattr_static(wrapper, "__class__") is vars(object)["__class__"]:
             attributes = object.__getattribute__(wrapper, "__dict__")
     if "__wrapped__" in attributes:
         return [attributes["__wrapped__"]]
@@ -97,5 +104,5 @@ def _enclosed(function: object) -> Iterator[object]:
                 yield None
 
 
-#: The number of objects after which a search ends. They may hold each other.
+#: The number of objects after which ``wrapped_by`` stops searching. Objects that hold each other would never end it.
 LAYERS_MAX = 100

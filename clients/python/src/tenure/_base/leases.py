@@ -1,13 +1,14 @@
 """Waits that end no later than a lease, for threads and for coroutines.
 
-A lease is given as a function that returns the number of seconds for which it is certain to last.
+Suppose that a coroutine runs while a lock is held. If the lock's session is not renewed in time, the coroutine must be
+cancelled just before another client could get the lock. :func:`run_during` does that. The coroutine is called the
+*work*, and one call of that function is a *run*.
 
-:func:`run_during` runs a coroutine, called the *work*, and cancels it when the lease is about to end. One such call is
-a *run*.
+If the work releases the lock itself, the lease ends as well, but the work must continue. :func:`give_up` records that
+case.
 
-For example, a coroutine runs while a lock is held. If the lock's session is not renewed in time, the coroutine is
-cancelled just before another client could get the lock. If the coroutine releases the lock itself, the lease ends as
-well, but the coroutine must continue: :func:`give_up` records that case.
+A lease is given as a function that returns the number of seconds for which it is certain to last. :class:`Flag` is an
+event whose waits end with such a lease.
 """
 
 from __future__ import annotations
@@ -92,6 +93,8 @@ async def run_during(lease: Lease, ended: Flag, work: Awaitable[T], loss: Except
     finally:
         _ENCLOSING.reset(reset_token)
     _BY_TASK[task] = run
+
+    # Wait for the work or for the end of the lease, whichever comes first.
     lease_end = asyncio.ensure_future(ended.wait_during_async(lambda: lease() - MARGIN, None))
     try:
         if lease() > MARGIN:
@@ -103,6 +106,7 @@ async def run_during(lease: Lease, ended: Flag, work: Awaitable[T], loss: Except
     finally:
         _BY_TASK.pop(task, None)
         lease_end.cancel()
+        # Work that still runs has lost its lease, or the caller was cancelled. Let it finish its cleanup.
         if task.cancel():
             await asyncio.wait([task])
     raise loss from (None if task.cancelled() else task.exception())
@@ -121,9 +125,11 @@ def give_up(held: object) -> None:
 def is_work_of(owner: asyncio.Task[Any] | None, held: object) -> bool:
     """Return true if the current task is ``owner``, or the work of a run that ``owner`` awaits or ``held`` protects.
 
-    Other tasks that the work starts do not count, because they may outlive it.
+    A caller uses this to notice that an ``async with`` block is entered again from inside itself, even though the inner
+    code runs in another asyncio task. Other tasks that the work starts do not count, because they may outlive it.
     """
     task = asyncio.current_task()
+    # Runs can be nested, so go outwards from each work to the task that waits for it.
     while task is not owner:
         if task is None or (run := _BY_TASK.get(task)) is None:
             return False

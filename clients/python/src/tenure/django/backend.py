@@ -1,13 +1,16 @@
 """The backend for ``django.tasks`` and its backport.
 
-A result needs an id before the transaction commits, when the cluster does not know the task yet. The id is therefore
-random, and forms part of the task's idempotency key.
+When a view calls ``send_mail.enqueue(user_id)``, Django calls ``TenureBackend.enqueue``. It returns a result object
+immediately, and submits the task when the database transaction commits. ``get_result`` later reads the task's state.
 
-The task's input is an *envelope*: the arguments together with Django's data about the call (see ``_results.py``). Its
-output repeats the envelope, because the cluster drops the input of a task that is done.
+The result needs an id before the cluster knows the task. The id is therefore random, and forms part of the task's
+idempotency key, by which ``get_result`` finds the task.
 
-An *interface* is one of the two packages that offer Django's task API: ``django.tasks`` or the backport. In *immediate*
-mode, tasks run in the calling thread without a cluster. To ``announce`` an event is to send Django's signal for it.
+The task's input is an *envelope*: the arguments together with Django's data about the call. Its output repeats the
+envelope, because the cluster drops the input of a task that is done.
+
+Two packages offer Django's task API, ``django.tasks`` and the backport, and an ``Interface`` has the classes of one of
+them. In *immediate* mode, tasks run in the calling thread without a cluster.
 """
 
 from __future__ import annotations
@@ -73,7 +76,10 @@ class TenureBackend(_Base):
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Submit a task when the transaction on the default database commits, or immediately if there is none."""
         self.validate_task(task)
+        # Raise an error if workers would run another function that has the same import path.
         refuse_replaced(task)
+
+        # Build the envelope and the result.
         envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
         # Arguments that do not fit the function are only logged here. The flag tells the worker that they did not even
         # fit the caller's code, so that no deployment will help.
@@ -82,7 +88,10 @@ class TenureBackend(_Base):
             envelope["is_mistaken"] = True
         result = new_result(task, envelope)
         if not reason:
+            # The claims tell the worker which arguments match their annotations in the caller's version of the code.
             envelope["args"], envelope["kwargs"], envelope["claims"] = sent_arguments(task, args, kwargs)
+
+        # Prepare the submission now, so that its errors are raised here, and not after the commit.
         call = function_of(task.module_path).with_args(envelope)
         options = {**options_of(task), "key": once_key_of(result.id)}
         # `new` is the JSON of the submission. Users see the original arguments (`shown`), and not the envelope.
@@ -94,7 +103,7 @@ class TenureBackend(_Base):
                 _run_immediately(call, new, result)
             else:
                 send()
-                announce("task_enqueued", result)
+                announce("task_enqueued", result)  # This sends Django's signal.
 
         # In django-tasks before 0.10, a task can override this setting.
         override = getattr(task, "enqueue_on_commit", None)
@@ -121,14 +130,19 @@ class TenureBackend(_Base):
         raise self._interface.NoResult(result_id)
 
     def _read(self, result_id: str) -> Any:
+        """Read a task from the cluster, and convert it into Django's result."""
         view = client().find_task(once_key_of(result_id))
         if view is None:
             raise self._interface.NoResult(result_id)
+
+        # Find the Django task. `DECLARED` has these tasks by import path, and `discover` imports the apps to fill it.
         path = view["kind"].removeprefix(configured().PREFIX)
         if path not in DECLARED:
             discover()
         if path not in DECLARED:
             raise self._interface.NoResult(f"{result_id} belongs to {path!r}, which this project does not declare")
+
+        # Get the envelope from the input, or from the output if the task is done.
         payload = None if view["state"] == "done" else _input(view["id"])
         # Read the full status, which has the names of the workers. It comes after the input: if the task has finished
         # meanwhile and dropped its input, the status then has the output, which repeats the envelope.
@@ -153,6 +167,7 @@ def _input(task: str) -> bytes | None:
 
 
 def _envelope(path: str, payload: bytes) -> Envelope | None:
+    """Return the envelope in a task's input, or ``None`` if the input has none or cannot be decoded."""
     try:
         return envelope_in(function_of(path).decode(payload))
     except Fatal:
@@ -162,6 +177,7 @@ def _envelope(path: str, payload: bytes) -> Envelope | None:
 def _run_immediately(call: Call[Any], new: Mapping[str, Any], result: Any) -> None:
     """Run a task in this thread. Its error goes into the result, as with a worker."""
 
+    # The signal `task_started` carries the result object that the run updates. Keep it for `get_result`.
     def keep(task_result: Any, **_: object) -> None:
         if task_result.id == result.id:
             _IMMEDIATE_RESULTS.appendleft(task_result)

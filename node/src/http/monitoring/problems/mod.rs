@@ -4,6 +4,9 @@
 //! permissions of the request, so a token with a prefix learns no other names. If there is a master, it adds its
 //! reasons why tasks wait.
 //!
+//! Each submodule has the checks of one area, which add their findings to a shared `ProblemReport`. A check that has to
+//! wait runs inside `report.check`, which gives it a name and a time limit.
+//!
 //! # Invariants
 //!
 //! * A check that fails, takes too long, or sees only a part is named in the response. It never counts as passed.
@@ -45,6 +48,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<ClusterProblems> {
+    // The caller needs the permission to read the status.
     admission::allow(NodeRequest::Status)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers);
@@ -79,14 +83,23 @@ async fn run_bounded_checks(
     workers: &CachedWorkers,
     report: &ProblemReport,
 ) {
-    // A master that does not respond must leave time for the rest of the check.
+    // `master` is a client for the questions that only a working master can answer. Its timeout is short, so that a
+    // master that does not respond leaves time for the rest of the check. All other reads are stale reads.
     let master = status.master_fresh.then(|| client.clone().timeout(report.timeout / 3));
     let client = &client.stale();
+
+    // These checks need only what this node knows already. They look for a missing or often changing master, for the
+    // alarms that nodes publish through gossip, for slow disks, processes and networks (`symptoms`), and for many
+    // unreachable nodes (`fleet`).
     nodes::master(&*state.node, status, report);
     nodes::master_changes(&state.masters, report);
     nodes::alarms(&*state.node, report);
     symptoms::all(&*state.node, status, report);
     fleet::losses(&*state.node, report);
+
+    // These checks read the replicated state. `runs` finds failed runs of schedules and failed hooks, `stalls` finds
+    // deadlocks, paused tasks and stuck shards, and `failing` finds workers and GPUs at which tasks fail that succeed
+    // elsewhere.
     tokio::join!(
         report.check("voters", voters::check(&*state.node, status, client, master.as_ref(), report)),
         report.check("quota", data::room(client, report)),

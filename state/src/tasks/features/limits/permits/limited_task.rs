@@ -1,10 +1,16 @@
-//! The record of a task that names limits, and the stages through which it passes.
+//! The record that the limits keep about one task, and the stages through which that task gets its permits.
 //!
-//! The usual path is `Planned`, `InLine`, `Admitted` and `Running`. The other stages keep a task that cannot start from
-//! blocking the lines; the parent module `permits` has an overview.
+//! Suppose that a task names the limit `api`, which allows 10 tasks at a time. The task is `Planned` until it is due.
+//! It is then `InLine`: it waits in the limit's *line*, the queue for its permits. When it gets a permit, it is
+//! `Admitted` and waits for a worker, and when a worker takes it, it is `Running`.
 //!
-//! A *line* is the queue of the tasks that wait for the permits of one limit. A *key* is a `one_per` key: only one task
-//! with that key may run at a time.
+//! A task that is first in a line but cannot start would block all tasks behind it. The stages from `Paused` onwards
+//! move such a task out of the way, each for a different obstacle.
+//!
+//! A task may also have a `one_per` *key*, such as `customer-7`: of all tasks with that key, only one runs at a time.
+//! Each key has a line of its own.
+//!
+//! This file has only the types. The parent module `permits` and its other submodules move tasks between the stages.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -18,9 +24,11 @@ use crate::tasks::features::limits::{TaskLimits, weight};
 use crate::types::{ClusterTime, JobId, TaskId};
 use crate::{Requirements, TaskSpec};
 
-/// A task that names limits.
+/// A task that names limits or has a `one_per` key. The fields with `serde(skip)` are not part of its encoding. Most of
+/// them are copied from the task's main record by `describe`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct LimitedTask {
+    /// The names of its limits.
     pub(in crate::tasks) names: Vec<Arc<str>>,
     pub(in crate::tasks) one_per: Option<Arc<str>>,
     pub(in crate::tasks) priority: i32,
@@ -37,15 +45,15 @@ pub(crate) struct LimitedTask {
     /// The tenant of the task, from its record.
     #[serde(skip)]
     pub(super) tenant: Arc<str>,
-    /// The job of the task, from its record. It is `None` if the task has only a `one_per` key, because such a task
-    /// does not pass `gates`.
+    /// The job of the task, from its record, so that the task gets no permits while that job may start no further
+    /// member. It is `None` if the task has only a `one_per` key, and thus takes no permits.
     #[serde(skip)]
     pub(super) job: Option<JobId>,
     /// The further facts by which the master chooses a worker, from its record. `None` unless the task waits for its
     /// first attempt.
     #[serde(skip)]
     pub(super) first_try: Option<FirstTry>,
-    /// Its rank, from its record, its steps and its ancestors.
+    /// Its precedence in the line of its key. It follows from the task's record, its steps and its ancestors.
     #[serde(skip)]
     pub(in crate::tasks) rank: KeyRank,
 }
@@ -56,13 +64,14 @@ pub(in crate::tasks) enum KeyRank {
     /// An ordinary task. Dead tasks and tasks without a key also have this rank.
     #[default]
     Plain,
-    /// The run of a schedule that has reached a step, or a descendant of it. It reserves the key of that schedule.
+    /// A task that a schedule has submitted and that has begun its steps, or a descendant of it. It keeps the
+    /// schedule's key reserved between its attempts, so that the next run cannot start in the middle of it.
     Begun,
     /// An undo task, or a descendant of one.
     Undoing,
 }
 
-/// The place of a task among those with its key: by rank, then by priority, then by age.
+/// The position of a task in the line of its key: by rank, then by priority, then by age.
 pub(super) type KeyPosition = (Reverse<(KeyRank, i32)>, TaskId);
 
 /// The stage of a task that names limits.
@@ -81,19 +90,24 @@ pub(crate) enum PermitStage {
     Running,
     /// It is dead, closing, or a finished member of a job. Its limits are kept for a replay, its undo tasks or a retry.
     Dead,
-    /// It is its turn, but its kind is paused or no worker can run it. It is in no line.
+    /// It could have its permits, but its kind is paused or no worker can run it. It is in no line until that changes.
     Paused,
-    /// It is its turn, but its job is full. It waits only in the line of its key (see `gates`).
+    /// It could have its permits, but its job already runs as many members as it may. It has left the lines of its
+    /// limits, and waits only in the line of its key.
     Parked,
-    /// It was admitted but found no worker, so it waits for one without its permits. It keeps its key (see `standby`).
+    /// It was admitted but found no worker, so it leaves its permits to other tasks until it finds one. It keeps its
+    /// key.
     Standby,
-    /// It waits for its permits, but only in the line of the limit with this index among its names (see `several`).
+    /// It has several limits, and the one with this index in `names` has no permit for it. It waits only in that
+    /// limit's line, so that it does not block the lines of the others.
     Behind(u8),
-    /// It was `Behind` one limit, and has returned to all its lines to collect its permits.
+    /// It was `Behind` one limit and has reached the front there, so it has returned to all its lines to collect its
+    /// permits.
     Collecting,
 }
 
 impl LimitedTask {
+    /// Creates the record in the stage `Planned`. The caller completes it with `describe`.
     pub(in crate::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
         let names = limits.names.iter().map(|name| name.as_str().into()).collect();
         let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), PermitStage::Planned);
@@ -128,6 +142,7 @@ impl LimitedTask {
         }
     }
 
+    /// Returns its share of the state's digest. The encoding omits `seat`, so that field is hashed separately.
     pub(super) fn digest(&self, id: TaskId) -> u64 {
         let seat = self.seat.map_or(0, |seat| fingerprint(Tag::Seat, &(id, seat)));
         fingerprint(Tag::LimitedTask, &(id, self)).wrapping_add(seat)
@@ -138,7 +153,7 @@ impl LimitedTask {
         (Reverse((self.rank, self.priority)), id)
     }
 
-    /// Returns the limits in whose lines it waits. There are none if its stage is invalid.
+    /// Returns the limits in whose lines it waits. There are none if the index in `Behind` is out of range.
     pub(in crate::tasks) fn lines(&self) -> &[Arc<str>] {
         match self.stage {
             PermitStage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
@@ -146,6 +161,7 @@ impl LimitedTask {
         }
     }
 
+    /// Returns the size that this record counts for in the quota, in bytes.
     pub(super) fn weight(&self) -> u64 {
         weight(self.names.iter().map(|name| name.len()), self.one_per.as_deref())
     }
@@ -157,7 +173,8 @@ impl PermitStage {
         matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
     }
 
-    /// Returns true if a limit may keep a permit reserved for a task in this stage (see `claims`).
+    /// Returns true if a task in this stage may have a *claim*: a limit keeps one permit reserved for the task, because
+    /// it has missed a chance to start and could otherwise starve. This is unrelated to the claims on locks.
     pub(super) fn may_have_claim(self) -> bool {
         matches!(self, Self::InLine | Self::Behind(_) | Self::Collecting | Self::Admitted)
     }

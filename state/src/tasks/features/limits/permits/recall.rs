@@ -1,21 +1,23 @@
-//! Recalls: takes permits back from tasks that are *admitted*: they have their permits, but still wait for a worker.
+//! Takes permits back from tasks that have not started yet, when other tasks should have them.
 //!
-//! Each limit has a *line*, the queue of the tasks that wait for its permits. A *key* is the `one_per` value of a task,
-//! which only one task may have at a time.
+//! Suppose that a GPU task has the only permit of the limit `api`, and the last GPU worker leaves. The task is
+//! *admitted*: it has its permits, and waits for a worker. Without a recall, it would keep all other tasks waiting in
+//! the limit's *line*, the queue for its permits, until a GPU worker returns.
 //!
-//! A task on *standby* was admitted but found no worker, so it waits for one without its permits, and keeps its key.
-//! A task has the stage `Paused` if it has left the lines because its kind is paused or no worker can run it.
+//! `recall_next` takes the permits from an admitted task for one of three reasons:
 //!
-//! Permits are recalled for three reasons:
+//! 1. Its *need*, which is its kind, labels and resources, is *blocked*: the kind is paused, or no worker can run it.
+//!    The task gets the stage `Paused`, and is in no line.
+//! 2. It is *overtaken*: a task with a higher priority is first in line for one of its permits. That task would have to
+//!    wait until the admitted one has found a worker, which can take long at a low priority. The admitted task joins
+//!    the lines again. The same applies to its `one_per` *key*, which only one task may have at a time.
+//! 3. Its job has become full, and may start no further member. The task joins the lines again.
 //!
-//! * The task cannot start, because its kind is paused or no worker can run it: its *need*, which is its kind, labels
-//!   and resources, is **blocked** (see `needs`). It would keep its permits from other tasks for as long as that lasts.
-//!   A task with a blocked need that has no permits yet leaves the lines when it would get them. Both tasks join the
-//!   lines again when the need is unblocked.
-//! * A task with a higher **priority** is first in line for one of the permits. It would have to wait until the
-//!   admitted task has found a worker, which can take long, because that task has a low priority. The admitted task
-//!   joins the lines again.
-//! * The task's **job** has become full (see `gates`). The task joins the lines again.
+//! `pause_or_unpause` handles the tasks without permits. It pauses a task with a blocked need when its turn comes, and
+//! returns paused tasks to the lines when their need is unblocked.
+//!
+//! Neither function searches. They take their next task from the indexes in `Recalls`, which `set_indexed` and the
+//! `review` functions update after each change.
 //!
 //! # Invariants
 //!
@@ -40,15 +42,16 @@ use crate::{Requirements, WorkerOffer};
 /// The indexes that find the tasks whose permits must be recalled, and the tasks that may return to the lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recalls {
-    /// The tasks that are admitted or on standby, by need.
+    /// The tasks that are admitted or on standby, by need. A task on *standby* was admitted but found no worker, so it
+    /// waits for one without its permits, and keeps its key.
     pub(super) by_need: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The admitted tasks, by limit, in the order of the lines.
     pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
     /// The tasks that are in no line because their need was blocked, by need.
     paused: OrdSet<(Arc<Requirements>, TaskId)>,
-    /// The needs with work to do: blocked needs that have admitted tasks, and unblocked needs that have tasks in
-    /// `paused`.
-    unsettled: OrdSet<Arc<Requirements>>,
+    /// The needs that have a task in the wrong stage: blocked needs with tasks in `by_need`, and unblocked needs with
+    /// tasks in `paused`.
+    needs_to_fix: OrdSet<Arc<Requirements>>,
     /// The full limits whose first waiting task has a higher priority than one of their admitted tasks.
     overtaken: OrdSet<Arc<str>>,
     /// The keys whose first waiting task has a higher priority than the admitted task that has the key.
@@ -58,23 +61,23 @@ pub(super) struct Recalls {
 impl Recalls {
     /// Returns true if a task must lose its permits or may line up again.
     pub(super) fn has_work(&self) -> bool {
-        !self.unsettled.is_empty() || !self.overtaken.is_empty() || !self.overtaken_keys.is_empty()
+        !self.needs_to_fix.is_empty() || !self.overtaken.is_empty() || !self.overtaken_keys.is_empty()
     }
 
     /// Returns a task that is in the wrong stage for its need. If `is_blocked` is true, it has permits although its
     /// need is blocked. Otherwise, it is in no line although its need is unblocked.
-    fn unsettled(&self, needs: &Needs, is_blocked: bool) -> Option<TaskId> {
-        let need = self.unsettled.get_min().filter(|need| needs.is_blocked(need) == is_blocked)?;
-        first_of(if is_blocked { &self.by_need } else { &self.paused }, need)
+    fn misplaced_task(&self, needs: &Needs, is_blocked: bool) -> Option<TaskId> {
+        let need = self.needs_to_fix.get_min().filter(|need| needs.is_blocked(need) == is_blocked)?;
+        first_with_need(if is_blocked { &self.by_need } else { &self.paused }, need)
     }
 
-    /// Updates `unsettled` for one need.
+    /// Updates `needs_to_fix` for one need.
     fn review(&mut self, needs: &Needs, need: &Arc<Requirements>) {
         let misplaced = if needs.is_blocked(need) { &self.by_need } else { &self.paused };
-        if first_of(misplaced, need).is_some() {
-            self.unsettled.insert(need.clone());
+        if first_with_need(misplaced, need).is_some() {
+            self.needs_to_fix.insert(need.clone());
         } else {
-            self.unsettled.remove(need);
+            self.needs_to_fix.remove(need);
         }
     }
 }
@@ -82,6 +85,7 @@ impl Recalls {
 impl Permits {
     /// Returns the tasks that are in no line because their need is blocked, of the kinds that begin with the prefix.
     pub(in crate::tasks) fn blocked<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Requirements, TaskId)> {
+        // The index is sorted by kind first, so begin at the smallest need whose kind has this prefix.
         let later = self.recalls.paused.range((Arc::new(Requirements::first_with((prefix, None))), TaskId(0))..);
         later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
     }
@@ -93,7 +97,7 @@ impl Permits {
 
     /// Returns the last task that has a permit of this limit and waits for a worker.
     pub(in crate::tasks) fn last_admitted(&self, name: &str) -> Option<TaskId> {
-        last(&self.recalls.by_limit, &name.into()).map(|position| position.task)
+        last_with_limit(&self.recalls.by_limit, &name.into()).map(|position| position.task)
     }
 
     /// Records whether this kind of task is paused.
@@ -111,6 +115,7 @@ impl Permits {
         self.change_needs(Needs::follow_offers);
     }
 
+    /// Applies a change, which returns the needs that it has blocked or unblocked, and reviews these needs.
     fn change_needs(&mut self, change: impl FnOnce(&mut Needs) -> Vec<Arc<Requirements>>) {
         for need in change(&mut self.needs) {
             self.recalls.review(&self.needs, &need);
@@ -120,13 +125,13 @@ impl Permits {
     /// Takes the permits back from one task that must not keep them, and returns it.
     pub(in crate::tasks) fn recall_next(&mut self) -> Option<TaskId> {
         let is_blocked = true;
-        if let Some(id) = self.recalls.unsettled(&self.needs, is_blocked) {
+        if let Some(id) = self.recalls.misplaced_task(&self.needs, is_blocked) {
             self.move_to(id, PermitStage::Paused);
             return Some(id);
         }
         // Otherwise take, in this order: the last admitted task of an overtaken limit, the task that has an overtaken
         // key (`busy` maps each key in use to its task), or an admitted member that its job cannot start.
-        let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
+        let by_limit = self.recalls.overtaken.get_min().and_then(|name| last_with_limit(&self.recalls.by_limit, name));
         let by_key = self.recalls.overtaken_keys.get_min().and_then(|key| self.busy.get(key).copied());
         let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus_member())?;
         self.line_up(id);
@@ -137,7 +142,7 @@ impl Permits {
     /// into its lines, or it takes a task out of its lines that could get its permits but whose need is blocked.
     pub(super) fn pause_or_unpause(&mut self) -> bool {
         let is_blocked = false;
-        if let Some(id) = self.recalls.unsettled(&self.needs, is_blocked) {
+        if let Some(id) = self.recalls.misplaced_task(&self.needs, is_blocked) {
             return self.line_up(id);
         }
         // `ready` has the tasks that may take their permits.
@@ -152,6 +157,7 @@ impl Permits {
     /// Adds a task to the indexes of its stage if `is_new` is true, and otherwise removes it from them. `task.names`
     /// are the names of its limits.
     pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
+        // `gates` has the corresponding indexes for the members of jobs.
         self.gates.set_indexed(id, task, stage, is_new);
         let entry = (task.need.clone(), id);
         match (stage, is_new) {
@@ -179,11 +185,13 @@ impl Permits {
     /// needs.
     pub(super) fn review_line_priority(&mut self, name: &Arc<str>) {
         let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
-        let last = if has_room { None } else { last(&self.recalls.by_limit, name) };
+        let last_admitted = if has_room { None } else { last_with_limit(&self.recalls.by_limit, name) };
+        let first_waiting = || first(&self.lines, name);
         // Priorities are wrapped in `Reverse`, so the smaller value is the higher priority.
         let is_overtaken =
-            last.is_some_and(|last| first(&self.lines, name).is_some_and(|next| next.priority < last.priority));
+            last_admitted.is_some_and(|last| first_waiting().is_some_and(|next| next.priority < last.priority));
         set_membership(&mut self.recalls.overtaken, name, is_overtaken);
+        // The same change may decide whether this limit's admitted tasks go on standby if they find no worker.
         self.review_contest(name);
     }
 
@@ -191,8 +199,8 @@ impl Permits {
     pub(super) fn review_key_priority(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
         let holder = holder.filter(|task| matches!(task.stage, PermitStage::Admitted | PermitStage::Standby));
-        // The line of a key is ordered by the tasks' rank at the key, and then by priority. Because of `Reverse`, the
-        // smaller value goes first.
+        // The line of a key (`keyed`) is ordered by rank, which puts undo tasks first, for example, and then by
+        // priority. Because of `Reverse`, the smaller value goes first.
         let is_overtaken = holder.is_some_and(|holder| {
             first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
         });
@@ -210,12 +218,13 @@ pub(super) fn set_membership<T: Clone + Ord>(index: &mut OrdSet<T>, entry: &T, i
 }
 
 /// Returns the first of the tasks with this need.
-fn first_of(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requirements>) -> Option<TaskId> {
+fn first_with_need(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requirements>) -> Option<TaskId> {
     tasks.get_next(&(need.clone(), TaskId(0))).filter(|(found, _)| found == need).map(|(_, id)| *id)
 }
 
 /// Returns the last of the tasks with this limit.
-fn last(tasks: &OrdSet<(Arc<str>, LinePosition)>, name: &Arc<str>) -> Option<LinePosition> {
+fn last_with_limit(tasks: &OrdSet<(Arc<str>, LinePosition)>, name: &Arc<str>) -> Option<LinePosition> {
+    // This position comes after all tasks, even after those with the lowest priority.
     let end = (name.clone(), LinePosition::after(i32::MIN));
     tasks.get_prev(&end).filter(|(found, _)| found == name).map(|(_, position)| *position)
 }
