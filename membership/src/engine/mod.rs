@@ -12,13 +12,19 @@
 //! * Voters relay probes (`relay`).
 //! * Absent members are forgotten and not learned again (`forgetting`).
 //!
-//! Every input enters through `Engine::step`. foca puts the packets, timers and notifications that it wants into
-//! `outbox`. After a call into foca, `process_foca_changes` updates the *view*, the member list that the application
-//! sees, and `flush` carries out the outbox. A *push-pull* is an exchange of member tables between two nodes.
+//! # The path of a packet
 //!
-//! A *seed* is an address that the node contacts to join. A *row* is one member's state in foca's table or in a packet.
-//! An *item* is another fact that gossip carries, such as a node's tags. foca's table has only the sampled members, so
-//! any other member is *loaded* into it before foca handles news about it, and *unloaded* afterwards.
+//! Suppose that a gossip packet reports that node B is suspected. Such a report about one member is a *row*.
+//!
+//! 1. Like every input, the packet enters through `Engine::step`, which passes it on to `on_gossip`.
+//! 2. The engine's table `peers` has all members, but foca's table has only the sample. So the engine first *loads* B
+//!    into foca's table, and then gives the packet to foca.
+//! 3. foca updates its table, and puts the packets, timers and notifications that it wants into `outbox`.
+//! 4. `process_foca_changes` copies the change into the *view*, the member list that the application sees. It *unloads*
+//!    B again unless B is in the sample, and calls `flush` to carry out the outbox.
+//!
+//! Gossip also carries *items*, which are other facts such as a node's tags. News that do not fit into gossip spread by
+//! *push-pull*, an exchange of member tables between two nodes. `on_time` starts these exchanges, and fires the timers.
 //!
 //! # Identities
 //!
@@ -81,7 +87,9 @@ pub struct Engine {
     foca: Foca<Identity, Codec, SmallRng, SharedBroadcasts>,
     outbox: FocaOutbox,
     timers: Timers,
+    /// The known items. foca shares them, and calls this handler for each item that it gets.
     broadcasts: SharedBroadcasts,
+    /// All other members that this node knows, active or absent.
     peers: MemberTable,
     /// The sample of the active members that foca probes and gossips with.
     neighbours: Vec<NodeId>,
@@ -105,6 +113,7 @@ pub struct Engine {
 
     /// The hash of the cluster's name, which every datagram carries.
     cluster: u64,
+    /// The addresses that the node contacts to join.
     seeds: Vec<SocketAddr>,
     timing: GossipTiming,
     is_insecure: bool,
@@ -135,6 +144,7 @@ pub struct Engine {
     sync_gap: Duration,
     /// The time of the next attempt to reach an absent node.
     sync_down_at: Nanos,
+    /// The time of the next round of periodic cleanup.
     maintain_at: Nanos,
     /// The earliest time at which urgent news may again be gossiped outside of the regular rounds.
     urgent_at: Nanos,
@@ -299,6 +309,8 @@ impl Engine {
             self.stats.malformed += 1;
             return;
         };
+
+        // Notice another process that uses this node's identity, and ignore senders that must not be listed.
         if self.is_duplicate_identity(&header.src) || rows.iter().any(|row| self.is_duplicate_identity(row.id())) {
             self.on_duplicate(now, effects);
         }
@@ -306,7 +318,8 @@ impl Engine {
             return;
         }
 
-        // foca drops the reports in a packet for another identity, and in a packet of a sender that is down.
+        // foca would drop the rows of a packet that is addressed to another identity, or whose sender is down or has
+        // been replaced by a newer identity. The engine handles some rows itself, so it must apply the same rule.
         let shows_sender_down =
             |known: &MemberRecord| *known.id > header.src || (*known.id == header.src && !known.is_active());
         let accepts_reports =
@@ -324,6 +337,8 @@ impl Engine {
         if packet.len() > packet::MAX_BODY {
             self.on_long_gossip(packet, rows_to_spread, accepts_reports);
         } else if let Ok(packet) = codec::with_members(packet, &rows_to_spread) {
+            // The packet was rebuilt with only these rows. The handler of its items cannot ask foca how full the queue
+            // is, so it is told in advance.
             self.broadcasts.lock().backlog = self.foca.custom_broadcast_backlog();
             let outcome = self.foca.handle_data(&packet, &mut self.outbox);
             self.count(outcome);
@@ -427,7 +442,8 @@ impl Engine {
         self.gossip_now(now, effects);
     }
 
-    /// Passes an expired timer to foca. When foca begins an indirect probe, a relay is asked, too.
+    /// Passes an expired timer to foca. When foca begins an indirect probe, the engine also sends it through a *relay*,
+    /// a voter that may reach members which this node cannot reach.
     fn pass_on(&mut self, now: Nanos, timer: Timer<Identity>, effects: &mut GossipEffects) {
         if let Timer::SendIndirectProbe { probed_id, .. } = &timer {
             self.relay_probe(*probed_id, effects);
@@ -454,11 +470,15 @@ impl Engine {
         let is_urgent = self.refresh(now, effects);
         self.unload();
         self.apply_removals(effects);
+
+        // If an item was not gossiped because foca's queue was full, an early push-pull spreads it instead.
         let has_withheld = std::mem::take(&mut self.broadcasts.lock().has_withheld);
         if has_withheld {
             self.sync_soon(now);
         }
         self.flush(now, effects);
+
+        // Spread an urgent change immediately, but at most once in each interval of gossip.
         if is_urgent && self.urgent_at <= now {
             self.urgent_at = now + self.gossip_gap(now);
             self.gossip_now(now, effects);
@@ -474,6 +494,7 @@ impl Engine {
                 self.accuse(now, *member_id, *incarnation);
                 self.timers.set(now + self.suspicion_time(), DueTimer::Suspicion { timer, held: 0 });
             } else {
+                // The engine adjusts foca's duration to the present pace (see `pace`).
                 let at = now + self.stretch(now, &timer, after);
                 self.timers.set(at, DueTimer::Foca(timer));
             }
@@ -541,7 +562,8 @@ impl Engine {
         self.queue_item(item, self.foca.custom_broadcast_backlog());
     }
 
-    /// Passes an item to foca as if its queue held `backlog` items.
+    /// Passes an item to foca as if its queue held `backlog` items. The handler in `broadcasts` reads that number, and
+    /// stores the item without gossiping it if the queue is too long.
     fn queue_item(&mut self, item: &[u8], backlog: usize) {
         self.broadcasts.lock().backlog = backlog;
         let outcome = self.foca.add_broadcast(item).map(|_| ());

@@ -3,12 +3,13 @@
 //! The worker state machine decides which attempt runs and when it loses its grant, for example because its task was
 //! cancelled or the worker's session was lost. This file only starts and stops handlers.
 //!
-//! An attempt of an external worker (the *program*) is *relayed*: its handler on this node only waits for that program.
+//! Suppose that this node is granted `t42#1`. The worker actor calls `start` with a `RunOrder`, and `spawn` creates a
+//! Tokio task in which `supervise_handler` runs the handler. If a client now cancels `t42`, the worker calls `abort`
+//! with the attempt's fencing token. The handler is told to stop, and has a *grace period* in which to return. After
+//! that, its future is dropped.
 //!
-//! The worker actor calls `start` or `relay`, and both call `spawn`. That runs `supervise_handler`, which enforces the
-//! time limit and the *grace period*, the time that a cancelled handler has to return before it is dropped. `abort`
-//! begins that period. A `RunOrder` is the worker's order to run an attempt, and the `Fence` of its grant identifies
-//! the attempt here. The *control plane* is the thread of the node's own actors.
+//! An attempt of an external worker (the *program*) is *relayed*: it takes the same path from `relay` on, but its
+//! handler only waits for that program. All calls come from the *control plane*, the thread of the node's own actors.
 //!
 //! # Invariants
 //!
@@ -97,7 +98,8 @@ type RunningHandlers = Mutex<HashMap<Fence, StopSignals>>;
 struct HandlerRun {
     handler: Arc<dyn RawHandler>,
     slot: Slot,
-    /// `None` unless an external worker runs the attempt.
+    /// The signals that say when the external worker has fetched the attempt, and when it knows of a stop. `None`
+    /// unless the attempt came through `relay`.
     timing: Option<Arc<RelayTiming>>,
     /// True if that worker has *brought* the attempt: it began the attempt while it was connected to another node.
     is_brought: bool,
@@ -172,6 +174,8 @@ impl Handlers {
 
     /// Starts an attempt. `finish` is called when the attempt ends without being stopped.
     pub(crate) fn start(&self, run: RunOrder, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
+        // In cluster version 3, the attempts of external workers are granted to the node itself. They arrive here with
+        // a task type for which the node has no handler.
         let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
         let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
             // This should not happen, because the worker offers exactly these kinds.
@@ -242,6 +246,7 @@ impl Handlers {
                 // An attached task runs only while its client's session is alive. If that session has already
                 // ended, the handler may not run at all, and the end is `None`.
                 match attached_to {
+                    // The external worker is already running this attempt, so the handler must start in any case.
                     Some((session, attachments)) if is_brought => {
                         Some(Box::pin(attachments.resume((session, cx.task()), span.around(supervised))).await)
                     }
@@ -253,6 +258,7 @@ impl Handlers {
             };
 
             // Release what the attempt held, copy its files, and report its end.
+            // The processes of a command may hold its resources for longer than its handler runs.
             cx.resources_freed().await;
             // Closes the attempt's log and reports, so that the log is complete when the cluster learns of the end.
             drop(log_guard);
@@ -379,6 +385,8 @@ async fn supervise_handler(
         let error = TaskError::retry(format!("timed out after {limit:?}")).because(FailureCause::TimedOut);
         return HandlerEnd::Reported(failed(error.with_output(output)));
     }
+
+    // Otherwise the handler's own result counts. A failure after a cancellation is not reported, but a success is.
     HandlerEnd::Reported(match result {
         None => return HandlerEnd::Stopped(Bytes::new()),
         Some(Err(error)) if cx.is_cancelled() => return HandlerEnd::Stopped(error.into_output()),

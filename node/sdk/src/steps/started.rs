@@ -1,4 +1,8 @@
 //! Children and timers that run while their handler continues.
+//!
+//! Starting a child or a timer records a step, and returns a `Started` without waiting. `Started::result` later opens
+//! the same step again, and waits for its outcome. An `ActiveStep` stands for a step at which the handler is waiting.
+//! It can *halt* the handler: the call then never returns, and the attempt ends, for example with a suspension.
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -67,8 +71,10 @@ impl<'a, T: Send> Started<'a, T> {
     }
 
     async fn outcome(&self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
+        // If the step cannot be read, the handler is halted. It must not mistake that error for the child's failure.
         let record = active.value_or_halt(self.newest_record().await).await;
         match &self.source {
+            // `only` waits for the step's single child, and returns its outcome.
             StartedSource::Child(reader) => reader.only(active, record).await,
             StartedSource::Timer(value) => {
                 active.wait_for_outcome(record).await;
@@ -77,6 +83,7 @@ impl<'a, T: Send> Started<'a, T> {
         }
     }
 
+    /// Reads the step from the cluster again, unless it had already finished when this attempt reached it.
     async fn newest_record(&self) -> Result<StepRecord, Error> {
         if is_finished(&self.record) {
             return Ok(self.record.clone());

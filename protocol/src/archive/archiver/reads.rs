@@ -1,13 +1,13 @@
 //! The archiver's responses to reads: of tasks, and of whole files for a backup.
 //!
 //! Suppose that a client asks for the result of an archived task, and this node's copy of its file is missing or
-//! damaged. The read is then *parked*: it waits while the archiver fetches the file from another node. The *catalog* is
-//! the replicated list of the archive's bundles, and `copies` are the files on this node's disk.
+//! damaged. `answer` lets the read look up the task through `frames`, which returns `Unavailable` with the file's name.
+//! The read is then *parked*. `fetch_for_readers` has the `fetcher` download the file from another node, and the read
+//! is tried again. If no voter has an intact copy, the task is reported as lost. A backup takes the same path through
+//! `part_for_backup`.
 //!
-//! A *bundle* is a group of archived tasks that share one file. `view` is the archiver's latest knowledge of the
-//! cluster, including the catalog. The `fetcher` downloads one file at a time from other nodes, and remembers which
-//! downloads have failed. `answer` is the entry point. It lets the read look up its tasks through `frames`, or calls
-//! `part_for_backup`. Both return `Unavailable` for a file that must be fetched first.
+//! Each file holds one bundle of tasks. The *catalog* is the replicated list of these bundles, and `view` has the
+//! newest catalog that the archiver knows. `copies` are the files that this node has.
 
 use std::time::Duration;
 
@@ -65,23 +65,28 @@ impl<S: ArchiveDisk> Archiver<S> {
         offset: u64,
     ) -> Result<Option<FilePart>, Unavailable> {
         for name in read.catalog().bundles_from(first).filter(|bundle| bundle.is_stored()).filter_map(Bundle::file) {
+            // The offset refers to the requested file. If that one is skipped, a later file is sent from its start.
             let offset = if name.bundle == first { offset } else { 0 };
             let part = match self.copies.part(name, offset) {
                 // A file is begun only if all its tasks are readable. Once it is begun, its further parts follow.
                 Ok(part) if offset > 0 || self.copies.best(name).is_some_and(|copy| copy.unreadable == 0) => {
                     return Ok(Some(part));
                 }
+                // The copy is damaged, and the part has only its readable tasks.
                 Ok(part) => part,
+                // Nothing can be read. An empty part marks the file as lost.
                 Err(error) => {
                     self.check_condition_known(name, error)?;
                     FilePart { name, offset: 0, bytes: Bytes::new(), is_last: true }
                 }
             };
-            // The file is missing or damaged here. The backup skips it, takes what is left of it, or waits for a fetch.
+
+            // The file is missing or damaged here. Skip it if it was removed, or if it is lost in an older cluster.
             let marks_losses = read.version() >= Version::V11 && !is_on(Bug::OmitsLostFiles);
             if self.is_removed(name) || (!marks_losses && self.is_lost(name)) {
                 continue;
             }
+            // Otherwise wait for a fetch of an intact copy. Only after that has failed does the backup get `part`.
             let is_given_up = marks_losses && self.fetcher.has_just_failed(self.now, name);
             return if is_given_up { Ok(Some(part)) } else { Err(Unavailable(name)) };
         }

@@ -42,6 +42,7 @@ impl Tasks {
         share: QuotaShare,
         step: &mut Step<'_>,
     ) -> Result<Vec<Submitted>, Refused> {
+        // A task in the batch is a replay if its idempotency key names an earlier task that still has a record.
         let replayed =
             Vec::from_iter((0..).zip(specs).filter_map(|(index, spec)| Some((index, self.replayed_by(spec)?))));
         self.check_submission(submission, &replayed, room, share)?;
@@ -96,6 +97,8 @@ impl Tasks {
         check_batch(specs)?;
         self.check_plans(specs, plans)?;
         self.check_replays(replayed)?;
+
+        // Check the options, on their own and against their tasks.
         options.values().try_for_each(PackedOptions::check)?;
         if let Some((index, _)) = options.last_key_value().filter(|(index, _)| **index as usize >= specs.len()) {
             return Err(Refused::Invalid(format!("the submission has options for task {index}, and no such task")));
@@ -103,12 +106,16 @@ impl Tasks {
         for (index, options) in options {
             // A client may not set the options that only the state sets.
             definition::check_no_claims(options)?;
+            // A task that survives outages must neither have limits nor run at most once.
             definition::check_survival(options.survive_outage(), &specs[*index as usize], plans.get(index))?;
+            // Only a replay may name a step from which it begins.
             if let Some(name) = options.first_step() {
                 let &(_, dead) = replayed.iter().find(|(at, _)| at == index).ok_or(Refused::NotFound)?;
                 self.check_first_step(dead, name)?;
             }
         }
+
+        // The tasks must fit both into the part of the quota for tasks, and into the space that is left overall.
         let new_bytes = self.weight_of(submission);
         if !share.has_room(new_bytes) {
             let (taken, ended) = (share.in_words(), self.queues.expiring().len());
@@ -128,8 +135,11 @@ impl Tasks {
         self.earlier(spec).is_none()
     }
 
-    /// Returns the existing task of which `spec` is a duplicate. That is the task with the same idempotency key or, if
-    /// `spec` replays a dead task, the task that has already taken over from the dead one.
+    /// Returns the existing task of which `spec` is a duplicate. It is searched in three ways:
+    ///
+    /// 1. The task with the same idempotency key.
+    /// 2. If the key marks `spec` as the replay of a dead task, the task that has already taken over from the dead one.
+    /// 3. The unfinished task that a signal-with-start has started for this key.
     pub(crate) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
         let key = spec.once_key.as_deref()?;
         self.records
@@ -163,6 +173,7 @@ impl Tasks {
         if let Some(task) = self.earlier(spec) {
             return Submitted { task, fresh: false };
         }
+        // Older clients encode some options in labels or in the idempotency key. These become proper options here.
         let (spec, options) = compat::recorded(spec, options, self.version);
         let task = match replayed {
             Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),

@@ -125,11 +125,15 @@ impl TaskPrinter {
     /// Prints the logs of all attempts, as far as they can be read.
     async fn follow(&self, cluster: &Cluster) -> Result<PrintPosition, Exit> {
         let (reader, mut printed) = (LogReader::quiet(cluster.clone(), self.id), PrintPosition::default());
+        // For a task that existed before, begin at its latest attempt. With a wait of zero, `task` returns immediately.
         let existing_task = if self.is_fresh { None } else { reader.task(Duration::ZERO).await.ok() };
         let mut attempt = existing_task.map_or(1, |task| task.attempts.max(1));
+
+        // `begins` waits for the attempt, and returns false if the task finishes without it.
         while reader.begins(attempt).await == Ok(true) {
-            let known = if printed.attempt > 0 { reader.task(Duration::ZERO).await.ok() } else { None };
-            self.move_to(attempt, known.as_ref(), &mut printed);
+            // `move_to` needs the task only to see how the previous attempt has ended.
+            let current_task = if printed.attempt > 0 { reader.task(Duration::ZERO).await.ok() } else { None };
+            self.move_to(attempt, current_task.as_ref(), &mut printed);
             let [stdout, stderr] = [OutputStream::Stdout, OutputStream::Stderr]
                 .map(|stream| reader.log(attempt, 0).only(stream).until_end());
             let stdout = self.follow_stdout(stdout, &mut printed.stdout);
@@ -165,6 +169,7 @@ impl TaskPrinter {
         if offset > *position {
             self.frame.output.warning(&format!("{} bytes of stderr are missing here", offset - *position));
         }
+        // `complaints` writes the bytes to stderr unchanged.
         self.frame.output.complaints(&bytes[(*position).saturating_sub(offset) as usize..]);
         *position = end;
     }
@@ -176,14 +181,19 @@ impl TaskPrinter {
         }
         let (id, result, output) = (self.id, CommandOutput::of(task), &self.frame.output);
         self.move_to(task.attempts, Some(task), &mut printed);
+
+        // Print the rest of both streams.
         let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut printed.stdout).await;
         let (offset, bytes) = result.stderr_end();
         self.print_stderr(offset, bytes, &mut printed.stderr_bytes);
-        // `Cut` counts the bytes that were truncated from the result. The check ignores stderr, because `print_stderr`
-        // reports missing bytes where they occur.
+
+        // Warn of the output that was truncated from the result, which `Cut` counts. The warning ignores stderr,
+        // because `print_stderr` reports missing bytes where they occur.
         let mut lacking = result.cut().unwrap_or_default();
         lacking.stderr_bytes = 0;
         cut::check_with(task, (lacking != Cut::default()).then_some(lacking), output);
+
+        // Fail if stdout is incomplete, or if a file or a pipe has unexpectedly received the output of two attempts.
         result.check_whole().and(fetched)?;
         if printed.has_earlier && !self.may_repeat && !output.has_terminal() {
             let why = format!("stdout also has the output of an attempt of {id} that was interrupted");

@@ -3,6 +3,10 @@
 //! These messages exist only in memory, so the shutdown calls three functions to save them. `finish_work` delivers them
 //! while the node still hosts its actors. `hurry_after` keeps handlers from waiting too long for an actor that has no
 //! host. `flush_all` sends what is left, and logs what could not be delivered. A *kind* is one type of sharded actor.
+//!
+//! A message may wait in two places of its kind. If it was sent through an actor reference, it is first in that
+//! reference's mailbox (`references`). From there it is forwarded to the buffer `outgoing`, which sends it to its host.
+//! So each flush waits for these two places in this order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +37,8 @@ async fn flush_present(client: &Client) {
 pub async fn finish_work(client: &Client, hosts: &ActorHosts, give_up: impl Future) {
     let finish = async {
         flush_present(client).await;
+        // `quiesce` lets the node's other actors finish in phases. They may still send to sharded actors, so it flushes
+        // again after each phase.
         hosts.quiesce(|| flush_present(client)).await;
     };
     tokio::select! {
@@ -45,8 +51,8 @@ pub async fn finish_work(client: &Client, hosts: &ActorHosts, give_up: impl Futu
 /// Waits for `time`, or until shortly after `no_quorum` has resolved. From then on, a call that a handler makes fails
 /// if no host takes it, instead of waiting. Never returns.
 ///
-/// Otherwise a `post_stop` that calls an actor which has stopped on the last node would be killed before it has saved
-/// its state.
+/// Suppose that the last node shuts down, and an actor's `post_stop` calls another actor that has already stopped. No
+/// host will ever take that call. If it kept waiting, the `post_stop` would be killed before it has saved its state.
 pub async fn hurry_after(client: &Client, time: Duration, no_quorum: impl Future) -> ! {
     let _ = tokio::time::timeout(time, no_quorum.then(|_| tokio::time::sleep(LOCAL_CALLS_MAX))).await;
     loop {

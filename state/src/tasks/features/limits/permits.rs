@@ -8,33 +8,33 @@
 //! attempt ends and the task must run again, but not before the attempt has stopped. For its next attempt, it joins the
 //! lines again.
 //!
-//! All lines have the same order: highest priority first, then as `permit_lines` describes. A task may take its permits
-//! when it is first in the lines of all its limits, and each limit has a free permit. The first of all waiting tasks is
-//! first in each of its lines. So there is no deadlock, and no task is overtaken forever.
+//! All lines have the same order: the highest priority comes first, and tenants take turns (see `permit_lines`). A task
+//! may take its permits when it is first in the lines of all its limits, and each limit has a free permit. The first of
+//! all waiting tasks is first in each of its lines. So there is no deadlock, and no task is overtaken forever.
 //!
-//! This file moves tasks between their stages ([`PermitStage`]). The other modules keep a task that cannot start from
-//! blocking the tasks behind it. A waiting task passes `keys`, `lanes` and `gates`, in this order, before it enters
-//! the `lines`:
+//! This file moves tasks between their stages ([`PermitStage`]). The usual path is:
 //!
-//! | module | handles a task that … |
-//! |---|---|
-//! | `keys` | has the same `one_per` key as a running task |
-//! | `lanes` | needs the same workers as a task that has found none |
-//! | `gates` | belongs to a job that is at its own limit |
-//! | `recall` | has its permits, but must return them before it has found a worker |
-//! | `standby` | has its permits, but finds no free worker (since cluster version 9) |
-//! | `several` | is first in one line, but waits for another limit (since cluster version 9) |
-//! | `claims` | would starve because of `standby` or `several` |
+//! ```text
+//! Planned --line_up--> InLine --admit_next--> Admitted --on_start--> Running --on_end--> Dead
+//! ```
 //!
-//! The field `seat` of a task is its stored position in the lines, and a `place` is the sort key that is derived from
-//! it. A `one_per` key lets only one task with that key run at a time. A limit's *rate* allows a number of starts in
-//! each *window* of time. The stage `Dead` is for any finished task whose limits are still needed, not only for a task
-//! that has failed.
+//! A task is `Planned` while something else holds it back, and `Later` while it waits for the time of its next attempt.
+//! `Dead` is for any finished task whose limits are still needed, for example for a replay. Every change of stage has
+//! the same three parts: `set_stage` changes the task's record, `leave_stage` takes the task out of the indexes of its
+//! old stage, and `enter_stage` adds it to the new stage's indexes.
 //!
-//! Every change of stage has the same three parts. `set_stage` changes the task's record, `leave_stage` takes the task
-//! out of the indexes of its old stage, and `enter_stage` adds it to the new stage's indexes. A limit's *account* has
-//! its setting and its counts: `named` is the number of unfinished tasks that name it, `taken` is the number of permits
-//! in use, and `queued` is the number of those whose tasks have not started yet.
+//! The other stages and the child modules keep a task that cannot start from blocking the tasks behind it. A waiting
+//! task passes `keys`, `lanes` and `gates`, in this order, before it enters the `lines`:
+//!
+//! | module | handles a task that … | its stage |
+//! |---|---|---|
+//! | `keys` | has the same `one_per` key as a running task; such tasks run one at a time | |
+//! | `lanes` | needs the same workers as a task that has found none | |
+//! | `gates` | belongs to a job that is at its own limit | `Parked` |
+//! | `recall` | has its permits, but must return them before it has found a worker | `Paused` |
+//! | `standby` | has its permits, but finds no free worker (since cluster version 9) | `Standby` |
+//! | `several` | is first in one line, but waits for another limit (since cluster version 9) | `Behind`, `Collecting` |
+//! | `claims` | would starve because of `standby` or `several` | |
 //!
 //! # Invariants
 //!
@@ -91,8 +91,11 @@ use crate::version::Version;
 /// All limits, and the tasks that name them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Permits {
+    /// The tasks, each with its stage and the `names` of its limits.
     tasks: OrdMap<TaskId, Arc<LimitedTask>>,
-    /// The counts of each limit, by name.
+    /// The setting and the counts of each limit, by name. `named` is the number of unfinished tasks that name the
+    /// limit, `taken` is the number of permits in use, and `queued` is the number of those whose tasks have not started
+    /// yet.
     accounts: OrdMap<Arc<str>, LimitAccount>,
     /// The lines of all limits.
     lines: OrdSet<(Arc<str>, LinePosition)>,
@@ -103,8 +106,8 @@ pub(in crate::tasks) struct Permits {
     keyed: OrdSet<(Arc<str>, KeyPosition)>,
     /// The `one_per` keys that are in use, each with the task that has it.
     busy: OrdMap<Arc<str>, TaskId>,
-    /// The reserved `one_per` keys, each with the lowest rank that may use it and the task that has reserved it (see
-    /// `keys`).
+    /// The reserved `one_per` keys, each with the lowest rank that may use it and the task that has reserved it. The
+    /// ranks, from the lowest, are ordinary tasks, scheduled runs that have begun their steps, and undo tasks.
     reserved: OrdSet<(Arc<str>, Reverse<KeyRank>, TaskId)>,
     /// The tasks that may take their permits.
     ready: OrdSet<LinePosition>,
@@ -112,7 +115,8 @@ pub(in crate::tasks) struct Permits {
     stalled: OrdSet<LinePosition>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
-    /// The limits whose rate is used up or nearly so, by the end of their window.
+    /// A limit's *rate* allows a number of starts in each *window* of time. These are the limits whose rate is used up
+    /// or nearly so, by the end of their window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
     // The remaining indexes belong to the child modules of the same names. The table at the top describes most of them.
     needs: Needs,
@@ -214,6 +218,8 @@ impl Permits {
         }
         let task = Arc::new(task);
         self.tasks.insert(id, task.clone());
+
+        // A finished task only counts for the quota. Any other task also enters the indexes.
         if task.stage == PermitStage::Dead {
             self.others += task.weight();
             return;
@@ -223,6 +229,7 @@ impl Permits {
         if task.rank == KeyRank::Begun {
             self.reserve(id, KeyRank::Begun, true);
         }
+        // The next lines do what `set_stage` and `enter_stage` do for a change of stage.
         self.set_indexed(id, &task, task.stage, true);
         task.names.iter().for_each(|name| self.change_account(name, |account| account.named += 1));
         self.enter_stage(id, &task);
@@ -232,6 +239,7 @@ impl Permits {
     fn line_up(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, PermitStage::InLine) else { return false };
         self.leave_stage(id, &task, before);
+        // The `seat` is the task's stored position in the lines. A task that has already had its turn goes in front.
         let seat = self.next_seat(id, &task, before);
         let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
         self.start_waiting(id, &task);
@@ -273,13 +281,16 @@ impl Permits {
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take_permits(id, &task);
         self.stop_waiting(id, &task);
+
         // A task that could starve has a *claim*, which makes each of its limits keep a permit for it (see `claims`).
-        // Most tasks need their claim only to collect their permits, so it ends here. The exception is a task in the
-        // foremost position of the lines. It may have been put there because it found a worker while it had no permits,
-        // so it keeps its claim until it starts.
+        // Most tasks need their claim only to collect their permits, so it ends here. The exception is a *foremost*
+        // task, one that was put ahead of all others of its priority. It may have been put there because it found a
+        // worker while it had no permits, so it keeps its claim until it starts.
         if !place.is_foremost() {
             self.set_claim(id, false);
         }
+
+        // Occasionally raise the priority of the oldest task that this one has overtaken, so that it cannot starve.
         self.move_up_overtaken(id, &task);
         Some(id)
     }
@@ -292,6 +303,7 @@ impl Permits {
         if let Some((_, task)) = self.set_stage(id, PermitStage::Running) {
             self.end_first_try(id);
             task.names.iter().for_each(|name| self.change_account(name, |account| account.start(now)));
+            // A waiting task can take the `one_per` key from an admitted task, but not from one that has started.
             if let Some(key) = &task.one_per {
                 self.review_key_priority(key);
             }
@@ -308,6 +320,8 @@ impl Permits {
             self.reserve(id, KeyRank::Begun, false);
         }
         self.needs.remove(&task.need);
+
+        // The record now counts as a finished task's. It stays only if a replay or a retry may need it.
         self.backlog -= task.weight();
         self.others += task.weight();
         if !is_repeatable {
@@ -380,6 +394,7 @@ impl Permits {
     fn set_stage(&mut self, id: TaskId, stage: PermitStage) -> Option<(PermitStage, Arc<LimitedTask>)> {
         let before = self.tasks.get(&id)?.stage;
         let task = self.edit(id, |task| task.stage = stage)?;
+        // Move the task between the indexes that the child modules keep for each stage.
         self.set_indexed(id, &task, before, false);
         self.set_indexed(id, &task, stage, true);
         if !stage.may_have_claim() {
@@ -446,6 +461,7 @@ impl Permits {
 
     /// Adds a task to the waiting tasks. With a `one_per` key, it first waits in the queue of that key.
     fn start_waiting(&mut self, id: TaskId, task: &LimitedTask) {
+        // `turns` must list the task, because the next task of its tenant lines up behind it.
         self.note_turn(id, task, true);
         let place = task.key_position(id);
         match &task.one_per {
@@ -466,6 +482,7 @@ impl Permits {
 
     /// Changes a limit or its counts, and then checks whether the first task in its line may take its permits.
     fn change_account(&mut self, name: &Arc<str>, change: impl FnOnce(&mut LimitAccount)) {
+        // Take the account out of the map, the hash and `used_up`. Then change it, and put it back unless it is empty.
         let known = self.accounts.remove_with_key(name);
         let (name, mut account) = known.unwrap_or_else(|| (name.clone(), LimitAccount::default()));
         self.digest.remove(account.digest(&name));

@@ -4,17 +4,14 @@ Suppose that a cancelled function ignores the first two stages. Its attempt is t
 also kill its *neighbours*, the other attempts in that process, so the kill waits while one of them is still making
 progress. Until then, the cluster starts no successor, but the late attempt may lend its slot.
 
-The time limit of a step must not depend on neighbours. Suppose that a step times out and so ends its attempt, but the
-step's code is blocked. If only that code is left, the attempt does not wait for the neighbours. Its process abandons
-the code, and takes no more attempts.
+The pool calls ``begin`` for the first stage, and then ``enforce`` repeatedly for the other two. A ``Run`` is the pool's
+record of one attempt, and a *child* is the process or thread of the worker in which it runs. Children that are threads
+get only the first stage, because a thread cannot be killed. A *parent* is unrelated to these children: it is an attempt
+that waits for other tasks.
 
-In this file, a *child* is a process or thread of the worker that runs functions, and a *parent* is an attempt that
-waits for other tasks. A ``Run`` is the pool's record of one attempt. The ``Plan`` holds the pool's settings, such as
-the number of children and of slots in each, and ``Processes`` holds a ``State`` for each child. To *retire* a child is
-to give it no more attempts.
-
-The pool calls ``begin`` for the first stage, and then ``enforce`` repeatedly for the other two. Children that are
-threads get only the first stage, because a thread cannot be killed.
+There is one exception to the wait, because the time limit of a step must not depend on neighbours. If a step has timed
+out and so ended its attempt, and only the step's blocked code is left, the process abandons that code and takes no more
+attempts.
 """
 
 from __future__ import annotations
@@ -49,8 +46,11 @@ class Stops:
     """The attempts that must stop. The caller holds the lock of the pool."""
 
     def __init__(self, plan: Plan, processes: Processes, retire: Callable[[Child, State], None]) -> None:
+        #: The pool's settings, such as the number of ``children`` and the ``slots`` of each.
         self._plan = plan
+        #: The children, each with a ``State`` that lists its attempts.
         self._processes = processes
+        #: Gives a child no more attempts.
         self._retire = retire
         self._stops: dict[Run, _Stop] = {}
         #: The last time at which an attempt's child reported that the attempt is able to run.
@@ -91,15 +91,19 @@ class Stops:
     def enforce(self) -> list[tuple[Run, Child]]:
         """Carry out the stages that are due. Returns the attempts to give up, since nothing can end their threads."""
         pending = {run: stop for run, stop in self._stops.items() if not stop.is_killed}
+
+        # The second stage raises an exception inside the function.
         for run, stop in pending.items():
             if stop.interrupt_at is not None and stop.interrupt_at <= now():
                 stop.interrupt_at = None
                 stop.child.send(Interrupt(run.start.fence))
                 # An exception at any place may leave the state of a library broken.
                 self._retire(stop.child, self._processes.states[stop.child])
+
+        # The third stage concerns the attempts whose grace period has ended.
         late = {run: stop for run, stop in pending.items() if stop.kill_at <= now()}
         if not self._plan.has_processes:
-            # Resources are held until the thread ends.
+            # A thread can only be given up. One with resources still holds them, so it stays unless the pool is closed.
             return [(run, late[run].child) for run in late if not run.start.resources or self._processes.is_closed]
         # Waiting for a neighbour makes no sense if it is late itself, or waits for a late attempt.
         blocked = self._blocked_by(set(late))
@@ -116,11 +120,12 @@ class Stops:
     def lend_slots(self) -> bool:
         """Free the slots of attempts that wait for neighbours. Returns true if any slot was freed.
 
-        They keep their threads and connections, so there are at most as many of them as slots.
+        Such attempts keep their threads and connections, so their number is limited to the pool's number of slots.
         """
         # An attempt is *set aside* once it has lent its slot here.
         lendable = self._plan.children * self._plan.slots - sum(run.is_set_aside for run in self._stops)
         delayed = (run for run, stop in self._stops.items() if stop.notice and not stop.is_killed)
+        # `is_waiting` is true for an attempt whose slot is already lent.
         runs = [run for run in delayed if not run.is_waiting][:lendable]
         for run in runs:
             run.is_set_aside = True
@@ -144,6 +149,7 @@ class Stops:
         return blocked
 
     def _wait_for_neighbour(self, run: Run, stop: _Stop, neighbour: Run) -> None:
+        """Postpone a kill: tell the user why, and ping the child to check that its attempts are making progress."""
         text = f"it has not stopped; killing its process must wait for {neighbour.start.attempt}"
         # If the attempt already has its outcome (`ending`), the child may abandon the blocked code. An attempt with
         # resources is excluded, because that code would still hold them.

@@ -4,10 +4,13 @@ Suppose that a test runs a workflow that sleeps for a week. The sleep suspends t
 in memory then moves its clock forward, and the function runs again from the top with its stored steps. So the test also
 shows whether the function survives being run again.
 
-``_result`` is the loop over the attempts. After a failure it calls ``_note_failure``, and after a suspension
-``_prepare_next_attempt``. ``self.new`` is the description of the task as it would be submitted. A *restart* begins the
-task anew with another input, and a *round* has the steps since the last restart. ``Host`` is the interface through
-which an attempt reaches whatever runs it. ``Stuck`` is the error for a task that would never finish on a cluster.
+The base class ``LocalTask`` calls ``_result``, which is the loop over the attempts. After a failure, that loop calls
+``_note_failure``, and after a suspension ``_prepare_next_attempt``. It raises ``Stuck`` for a task that would never
+finish on a cluster. The public methods implement ``Host``, through which an attempt reaches whatever runs it.
+
+``LocalTask`` also provides ``new``, the description of the task as it would be submitted, and ``is_of_step``, which is
+true if another task has started this one. A *restart* begins the task anew with another input, and a *round* has
+the steps since the last restart.
 """
 
 from __future__ import annotations
@@ -71,8 +74,11 @@ class ResumingTask(LocalTask, Host):
         """Run attempts until one returns a result, and return that. Raises the error that fails the task."""
         for number in range(1, self.attempts + 1):
             attempt = self._next_attempt(number)
+            # If the task fails, the base class runs the undo tasks that it finds here.
             self._undos, self._steps = self._store.round.undos, self._store.round.steps
             try:
+                # `_enter` calls the function. If a step has ended the attempt, `Settling` raises that step's exception,
+                # even if the function has caught it. `keeping_trace` restores the trace function of a debugger.
                 with keeping_trace(), Settling(attempt):
                     output = output_of(attempt, self._enter(attempt))
                     _check_effects(attempt)
@@ -85,6 +91,7 @@ class ResumingTask(LocalTask, Host):
             else:
                 return self._read(output)
             finally:
+                # The function may have used the signals that its waits have taken, so they count as received.
                 self._store.note_received()
             self._prepare_next_attempt(attempt, ending)
         remedy = "give it the signal that ends it, or more `attempts`"
@@ -127,6 +134,7 @@ class ResumingTask(LocalTask, Host):
             raise Stuck(str(ending)) from ending.__cause__
         try:
             if ending.restart is None:
+                # Move the clock forward until one of the awaited steps can continue.
                 self._store.advance([ending.step, *ending.also])
             else:
                 _check_effects(attempt)
@@ -140,6 +148,7 @@ class ResumingTask(LocalTask, Host):
         self._store.restart()
 
     def _run_child(self, call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Run a child task to its end, with the same settings as this task, and return its status."""
         return replace(self, call=call, new=new, is_of_step=True, undone=None, level=self.level + 1).status()
 
 

@@ -8,11 +8,15 @@
 //! lines, and a closed lane has no task there. So one step removes any number of tasks without a worker from the lines,
 //! and one step brings them back.
 //!
+//! The parent module reports each task with `set_waiting` and `set_lane_standby`. Both call `change_lane`, which
+//! replaces the lane's head if necessary. A `place` is a task's sort key in the lines, and contains its id. Each index
+//! here is a sorted set of pairs, in which `first` finds the first place of one lane, and `line` all places of a limit.
+//!
 //! # Invariants
 //!
 //! * Every index is derived from the tasks.
-//! * All tasks of a lane have the same priority and job, and so belong to one group in the module `gates`. An open lane
-//!   therefore does not change the order of admissions.
+//! * All tasks of a lane have the same priority and job, so the module `gates`, which holds back the tasks of a full
+//!   job, treats them alike. An open lane therefore does not change the order of admissions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +35,7 @@ use crate::{Depth, Requirements};
 pub(super) struct Lanes {
     /// The tasks that wait for permits, and not for their `one_per` key.
     waiting: OrdSet<(Arc<PermitLane>, LinePosition)>,
+    /// The tasks that have returned their permits to wait for a worker. Each of them closes its lane.
     on_standby: OrdSet<(Arc<PermitLane>, LinePosition)>,
     /// The first tasks of the open lanes, and the waiting tasks without a lane, by limit.
     heads: OrdSet<(Arc<str>, LinePosition)>,
@@ -104,6 +109,7 @@ impl Permits {
 
     /// Records whether a task waits for the permits of its limits.
     pub(super) fn set_waiting(&mut self, place: LinePosition, is_waiting: bool) {
+        // A task without a lane stands in the lines for itself.
         let Some(lane) = self.lane_of(place) else { return self.set_head(place, is_waiting) };
         let entry = (self.lanes.shared(&lane), place);
         self.change_lane(&lane, |lanes| set_membership(&mut lanes.waiting, &entry, is_waiting));
@@ -130,13 +136,15 @@ impl Permits {
         }
     }
 
-    /// Passes a task on towards the lines of its limits (through `gates`) or withdraws it, and updates the index
-    /// `heads`.
+    /// Puts a task into the lines of its limits or takes it out, and updates the index `heads`. On its way into the
+    /// lines, it passes `set_at_gate`, which holds it back if its job is full.
     fn set_head(&mut self, place: LinePosition, is_head: bool) {
         self.set_at_gate(place, is_head);
         let Some(task) = self.tasks.get(&place.task).cloned() else { return };
         for name in &task.names {
             set_membership(&mut self.lanes.heads, &(name.clone(), place), is_head);
+            // The heads decide whether the limit is *contested*: whether a task from another lane could use a permit
+            // whose holder finds no worker.
             self.review_contest(name);
         }
     }
