@@ -48,29 +48,32 @@ impl Calendar {
     /// Returns the date of a past or future cluster time. `None` if no leader had reported the date by then.
     ///
     /// Cluster time never runs faster than real time, so the offset only grows. A span that breaks this order had a
-    /// wrong clock, and the next correct span is used instead. That is because a wrong clock usually begins with a
-    /// boot, and is corrected while the cluster runs.
+    /// wrong clock. For example, if the offsets are 1 h, 9 h and 2 h, the second span is wrong. Its times then get the
+    /// offset of the next correct span rather than the previous one, because a wrong clock usually begins with a boot,
+    /// after an outage, and is corrected while the cluster runs.
     #[must_use]
     pub fn date_of(&self, time: ClusterTime) -> Option<UnixTime> {
         let present = self.spans.last()?;
         if time >= present.since {
             return Some(present.date_of(time));
         }
+        // The index of the span that contains `time`.
         let own = self.spans.partition_point(|span| span.since <= time).checked_sub(1)?;
         // A span is wrong if its offset is far above the present one, or far below the greatest earlier offset. The
         // result comes from the first span, from the time's own span on, that is neither.
-        let is_possible = |span: &&Span| !present.is_behind(span);
-        let furthest = self.spans[..own].iter().filter(is_possible).max_by_key(|span| span.ahead_ms);
-        let mut later = self.spans[own..].iter().filter(is_possible);
-        later.find(|span| furthest.is_none_or(|earlier| !span.is_behind(earlier))).map(|span| span.date_of(time))
+        let is_not_too_high = |span: &&Span| !present.is_behind(span);
+        let greatest_earlier = self.spans[..own].iter().filter(is_not_too_high).max_by_key(|span| span.ahead_ms);
+        let is_not_too_low = |span: &&Span| greatest_earlier.is_none_or(|earlier| !span.is_behind(earlier));
+        self.spans[own..].iter().filter(is_not_too_high).find(is_not_too_low).map(|span| span.date_of(time))
     }
 
     /// Returns the first cluster time whose date is not before this one. It is zero if no known date is earlier.
     #[must_use]
     pub fn time_of(&self, date: UnixTime) -> ClusterTime {
+        // For each span, compute when it would reach the date. The first span that does so before its end decides.
         let first = self.spans.iter().enumerate().find_map(|(index, span)| {
-            let offset_ms = date.0.saturating_sub(self.date_of(span.since)?.0);
-            let time = ClusterTime(span.since.0.saturating_add(offset_ms));
+            let into_span_ms = date.0.saturating_sub(self.date_of(span.since)?.0);
+            let time = ClusterTime(span.since.0.saturating_add(into_span_ms));
             self.spans.get(index + 1).is_none_or(|next| time < next.since).then_some(time)
         });
         first.filter(|time| *time > self.spans[0].since).unwrap_or(ClusterTime(0))
@@ -92,12 +95,16 @@ impl Calendar {
     pub(super) fn observe(&mut self, date: UnixTime, previous: ClusterTime, time: ClusterTime) -> bool {
         let span = Span { since: time, ahead_ms: date.0.saturating_sub(time.0) };
         let last_offset_ms = self.spans.last().map(|last| last.ahead_ms);
+        // Any real change of the offset begins a new span.
         let has_moved = last_offset_ms.is_none_or(|last_ms| last_ms.abs_diff(span.ahead_ms) > TOLERANCE_MS);
+        // An outage shows in one of two ways: the date has jumped ahead of cluster time, or no entry was written for a
+        // long time.
         let has_jumped = last_offset_ms.is_none_or(|last_ms| span.ahead_ms.saturating_sub(last_ms) > OUTAGE_MS);
         let had_outage = has_jumped || time.0.saturating_sub(previous.0) > STALL_MS;
         if !has_moved && !had_outage {
             return false;
         }
+        // If the clock was set back, the end of the last outage must not lie in the future.
         self.resumed = if had_outage { date } else { self.resumed.min(date) };
         if has_moved {
             self.push(span);

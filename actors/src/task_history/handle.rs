@@ -29,6 +29,7 @@ use crate::store::spare::{self, Worth};
 /// are returned as messages.
 #[derive(Clone)]
 pub struct HistoryHandle {
+    /// The queue that carries orders, and the tasks that have finished, to the thread.
     pub(super) feed: HistoryFeed,
     pub(super) client: ClientHandle,
     /// The node's data directory.
@@ -48,6 +49,7 @@ impl HistoryHandle {
     /// Returns true if the history may have files.
     #[must_use]
     pub fn has_files(&self) -> bool {
+        // The serial number counts the finished tasks. Once there is one, this process may have written a file.
         self.had_files || self.feed.position().mark.serial > 0
     }
 
@@ -65,8 +67,9 @@ impl HistoryHandle {
     pub async fn fill(&self, wanted: Wanted, reply: HistoryReply) -> Result<(), String> {
         let data = self.data.clone();
         self.run_on_thread(move |store| {
-            // Requires free space for a whole segment, so that the new file is not evicted immediately from a nearly
-            // full disk. Only the least valuable files are evicted for it.
+            // Requires free space for a file of the greatest size, so that it is not evicted immediately from a nearly
+            // full disk. Only the least valuable files are evicted for it: outputs that their client has received, or
+            // that the output store has.
             if matches!(reply, HistoryReply::Excerpt(_)) && !spare::make_room(&data, SEGMENT_MAX, Worth::SpareOutput) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -85,9 +88,11 @@ impl HistoryHandle {
         }
     }
 
-    /// Sets the function that completes a page of search results if the page has gaps and is for another process. The
-    /// function gets the id of that process, and runs on the thread that sends heartbeats. Only the first call has an
-    /// effect.
+    /// Sets the function that adds the missing tasks to a page of search results, if this node's history has gaps. It
+    /// is used for the searches of other processes, such as clients, which cannot ask the voters themselves.
+    ///
+    /// The function gets the id of that process, and runs on the thread that sends heartbeats. Only the first call of
+    /// this method has an effect.
     pub fn complete_with<F>(&self, complete: impl Fn(NodeId, HistorySearch, HistoryPage) -> F + Send + Sync + 'static)
     where
         F: Future<Output = HistoryPage> + Send + 'static,

@@ -1,17 +1,21 @@
 //! A series: the segments (files) of one class of tasks, in the order in which the tasks finished.
 //!
-//! New tasks are appended to the last segment, which is *open*. When it is full, it is closed and a new one begins.
-//! Each segment covers a range of serial numbers. If one segment ends at 100 and the next begins after 150, the series
-//! has a *gap*: it does not know the tasks in between. A task's serial number is its position in the order in which the
-//! tasks of the cluster finished.
+//! The task history has one series for each of three *classes*: runs of schedules, other dead tasks, and all remaining
+//! tasks. Every finished task has a serial number, its position in the order in which all tasks of the cluster
+//! finished. A `Mark` is such a position, with a date.
 //!
-//! There are three *classes*: runs of schedules, other dead tasks, and all remaining tasks. They share one sequence of
-//! serial numbers, and a *mark* is a position in it. The type `Segment` is the *head* of a file, which summarises it
-//! and has its range, from the mark `after` to the mark `last`. A file is named after the serial number of `after`.
+//! ```text
+//! closed: after 0, last 100 | gap | closed: after 150, last 300 | open: after 300, last 320
+//! ```
 //!
-//! An *excerpt* is a range of records with a head of its own, ready to be stored as a segment. It fills a gap
-//! (`insert`), or holds an intact part of a damaged file (`repair`). *Erased* tasks are those whose records must be
-//! deleted. A file is *evicted* if the node deletes it to free disk space.
+//! Here the series knows the tasks of its class among the numbers 1 to 100 and 151 to 320. It has a *gap* from 101 to
+//! 150, for example because the node received a snapshot instead of those log entries. The type `Segment` is only the
+//! *head* of a file: a summary with the range from `after` to `last`. A file is named after the number in `after`.
+//!
+//! Read the usual path first: `add` appends a task to the open segment, `flush` writes it, and `rotate` closes a full
+//! segment. `skip` leaves a gap. `insert` fills a gap with another node's records, and `repair` rewrites a file without
+//! its damaged records and without the tasks that were erased. Both store an `Excerpt`, which is a range of records
+//! with a head of its own. A file can also vanish at any time, because the node evicts it to free disk space.
 //!
 //! # Invariants
 //!
@@ -78,8 +82,9 @@ impl Series {
         if self.open.cluster == ClusterId::NONE {
             self.open.cluster = cluster;
         }
-        // A recovered cluster has a new id, but continues with greater serial numbers, so the files stay. Any other
-        // cluster uses the same numbers for other tasks.
+        // The files may be from a cluster with another id. If the replica is past their last serial number, they stay,
+        // because a recovered cluster has a new id and continues with greater numbers. Otherwise the replica's cluster
+        // would use the same numbers for other tasks, so the files are removed.
         if self.open.cluster != cluster && self.open.last.serial >= mark.serial {
             self.segments().try_for_each(|segment| self.directory.remove(segment))?;
             (self.closed, self.floor, self.stored, self.unwritten) = Default::default();
@@ -97,6 +102,7 @@ impl Series {
         }
         // This leaves a gap if tasks are missing before this one.
         self.skip(Mark { serial: task.serial - 1, date: task.ended }, GapCause::Disk, now);
+        // The range also covers the tasks of other classes, so that they do not look like a gap.
         self.open.last = task.into();
         if HistoryClass::of(task) == self.class && !erased.contains(task.id) {
             self.open.add(task, now, &mut self.unwritten);
@@ -156,7 +162,7 @@ impl Series {
         while self.closed.front().is_some_and(|oldest| self.directory.lacks(oldest)) {
             self.closed.pop_front();
         }
-        // If there is anything to write, the flush notices the loss.
+        // The open segment is checked only if it has nothing to write. Otherwise `flush` notices that its file is gone.
         if self.stored == Some(self.open) && self.directory.lacks(&self.open) {
             self.forget(self.open);
         }
@@ -176,6 +182,7 @@ impl Series {
         excerpt.head = head;
         self.directory.publish(&[excerpt])?;
         self.put_closed_segment(head);
+        // If the excerpt reaches the next segment, no gap remains before that one either.
         self.set_cause(head.last, GapCause::Removed)
     }
 
@@ -185,7 +192,7 @@ impl Series {
             Err(error) if error.kind() == ErrorKind::NotFound => return self.remove(segment),
             records => records?,
         };
-        // This is `None` for a damaged segment. An intact segment is rewritten only if it has an erased task.
+        // `whole` returns `None` for a damaged segment. An intact segment is rewritten only if it has an erased task.
         let has_erased_task =
             segment.whole(&records).map(|bodies| frames::tasks(bodies).any(|task| erased.contains(task.id)));
         match has_erased_task {
@@ -231,7 +238,7 @@ impl Series {
         if self.directory.lacks(next) { Ok(()) } else { self.directory.append(next, &[]) }
     }
 
-    /// Returns the segment with this number in its name.
+    /// Returns the segment whose range begins just after this serial number.
     pub(super) fn starting_after(&self, serial: u64) -> Option<Segment> {
         self.segments().find(|segment| segment.after.serial == serial).copied()
     }
@@ -301,7 +308,8 @@ impl Series {
     fn forget(&mut self, segment: Segment) {
         self.closed.retain(|closed| *closed != segment);
         if segment == self.open {
-            self.open = Segment::new(segment.cluster, segment.last, GapCause::Removed, segment.times.1);
+            let (_, last_added_at) = segment.times;
+            self.open = Segment::new(segment.cluster, segment.last, GapCause::Removed, last_added_at);
             (self.stored, self.unwritten) = (None, Vec::new());
         }
     }

@@ -1,24 +1,30 @@
 //! The archive files that this node has: on its disk, or in memory if it cannot write them. The archiver makes all its
 //! reads and writes through `LocalCopies`.
 //!
-//! Each file holds one *bundle* of archived tasks, and each task is stored in *frames* that have their own checksums.
-//! So a copy can be partly damaged, and two damaged copies can be combined into a better one. A copy that is only in
-//! memory is called *borrowed*.
+//! Suppose that a client asks for the result of an archived task. `frames` reads it from the file of the task's bundle.
+//! A task is stored in *frames* that have their own checksums, so a file can be damaged for this task and intact for
+//! the others. The archiver then fetches another node's copy, `combine` merges the two, and `write` stores the result.
+//! If the result cannot be written, `borrow` keeps it in memory, and such a copy is called *borrowed*.
 //!
-//! The `Catalog` is the replicated list of the bundles that should exist, and of their tasks. A `FileName` includes the
-//! number of tasks in the bundle. When tasks are removed from a bundle, its file is written again under a name with a
-//! lower number. A parameter `file` usually selects a bundle, and finds this node's copy even if that has another
-//! number of tasks.
+//! The other main methods are `list` and `rescan`, which find the files on the disk, `check`, which looks for damage,
+//! `rewrite`, which drops removed tasks from a file, and `part`, which reads a file for another node or a backup.
 //!
-//! Only the catalog says which tasks a copy must have. A lower number does not prove that a file is newer, because a
-//! cluster that was restored from a backup has the bundles of the old cluster, which may have removed tasks since. So a
-//! listed task that a copy lacks is unreadable, like a damaged one. If the catalog is merely behind, for example while
-//! the node applies its log again, the copy is intact again once the catalog has caught up.
+//! # Names of files
+//!
+//! The `Catalog` is the replicated list of the bundles that should exist, and of their tasks. A `FileName` has the
+//! bundle's number, its hash, and its number of tasks. If 10 of the 100 tasks of a bundle are removed, the catalog
+//! names a file with 90 tasks, while the disk has the file with 100 until `rewrite` runs. So a parameter `file` usually
+//! just selects a bundle: `on_disk(file)` returns this node's copy, and `listed(file)` returns the catalog's name.
+//!
+//! Only the catalog says which tasks a copy must have. A file with fewer tasks is not always the newer one: a cluster
+//! that was restored from a backup may get a file of the old cluster, which has removed tasks since the backup. So a
+//! task that the catalog lists and a copy lacks is unreadable, like a damaged one. If the catalog is merely behind, for
+//! example while the node applies its log again, the copy is intact again once the catalog has caught up.
 //!
 //! # Invariants
 //!
 //! * A file is replaced only by one that has all its readable tasks, as far as the catalog lists them.
-//! * A file counts as missing only after the disk has been listed.
+//! * A file counts as missing only after `list` has read the names of the files on the disk.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -39,10 +45,11 @@ pub(super) struct LocalCopies<S> {
     pub(super) demand: DiskDemand,
     /// The latest catalog. It is empty until the first one arrives.
     pub(super) catalog: Catalog,
+    /// True once `list` has found the files on the disk, or if there is no disk. This does not concern the catalog.
     is_listed: bool,
-    /// The files on the disk, by their bundles.
+    /// The files on the disk, by the numbers of their bundles.
     stored: BTreeMap<u64, FileCopy>,
-    /// Files on the disk that others have replaced.
+    /// Files on the disk that are replaced or not needed any more, until `collect_garbage` deletes them.
     garbage: Vec<FileName>,
     /// The last files that were fetched for a read, and could not be written.
     borrowed: VecDeque<(FileCopy, Bytes)>,
@@ -118,12 +125,17 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         let mut names = self.disk.as_mut().map_or(Ok(Vec::new()), ArchiveDisk::list)?;
         names.order_by_key(|name| name.bundle);
         for copy in self.stored.values_mut() {
-            let of_bundle = &names[names.partition_point(|name| name.bundle < copy.name.bundle)..];
-            if !of_bundle.iter().take_while(|name| name.bundle == copy.name.bundle).any(|name| *name == copy.name) {
+            let first = names.partition_point(|name| name.bundle < copy.name.bundle);
+            let mut of_bundle = names[first..].iter().take_while(|name| name.bundle == copy.name.bundle);
+            let still_exists = of_bundle.any(|name| *name == copy.name);
+            if !still_exists {
                 // The file has vanished, so all its tasks are unreadable. Zero would mean that it is intact.
                 copy.unreadable = copy.name.tasks.max(1);
             }
         }
+
+        // Keep only the files that are not known yet, as a bundle's copy or as garbage. Those that the catalog has made
+        // obsolete become garbage, and those whose bundles it lists are returned.
         names.retain(|name| self.on_disk(*name).is_none_or(|copy| copy.name != *name) && !self.garbage.contains(name));
         self.garbage.extend(names.iter().filter(|name| is_needless(&self.catalog, **name)));
         names.retain(|name| self.listed(*name).is_some());
@@ -144,10 +156,11 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn remove_if_redundant(&mut self, name: FileName, content: &Bytes) -> Result<(), String> {
         let Some(own_name) = self.on_disk(name).map(|copy| copy.name).filter(|own| *own != name) else { return Ok(()) };
         let Ok(own) = self.contents_on_disk(own_name) else { return Ok(()) };
-        let (FileCopy { unreadable, .. }, own) = self.as_listed(own_name, own);
-        // A file that looks damaged may still be being copied into the directory.
-        let adds_nothing = |other: BundleContents| {
-            other.unreadable() == 0 && self.as_listed(name, own.filled(other)).0.unreadable == unreadable
+        let (FileCopy { unreadable, .. }, own) = self.fit_to_catalog(own_name, own);
+        // The found file is redundant if this node's copy is intact, or if merging the two (`filled`) would make no
+        // further task readable. But a found file that looks damaged may still be being copied into the directory.
+        let adds_nothing = |found: BundleContents| {
+            found.unreadable() == 0 && self.fit_to_catalog(name, own.filled(found)).0.unreadable == unreadable
         };
         if unreadable == 0 || BundleContents::decode(name, content).is_ok_and(adds_nothing) {
             self.garbage.push(name);
@@ -195,13 +208,13 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// Combines a fetched file with the best copy of this node. Returns the result, unless the disk already has one
     /// that is as good.
     pub(super) fn combine(&mut self, name: FileName, content: &Bytes) -> Option<(FileCopy, Bytes)> {
-        let (mut copy, mut contents) = self.as_listed(name, BundleContents::decode(name, content).ok()?);
+        let (mut copy, mut contents) = self.fit_to_catalog(name, BundleContents::decode(name, content).ok()?);
         // If the fetched file has unreadable tasks, `filled` merges it with this node's copy, task by task.
         if let Some(own_name) = self.best(name).map(|own| own.name).filter(|_| copy.unreadable > 0) {
             match self.contents(own_name) {
                 Ok(own) => {
-                    let (before, own) = self.as_listed(own_name, own);
-                    (copy, contents) = self.as_listed(name, own.filled(contents));
+                    let (before, own) = self.fit_to_catalog(own_name, own);
+                    (copy, contents) = self.fit_to_catalog(name, own.filled(contents));
                     if copy.unreadable >= before.unreadable && !self.is_borrowed(name) {
                         return None;
                     }
@@ -221,7 +234,8 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         if self.disk.is_none() || !self.is_listed {
             return Ok(0);
         }
-        let (unreadable, bytes) = match self.contents_on_disk(name).map(|contents| self.as_listed(name, contents)) {
+        let (unreadable, bytes) = match self.contents_on_disk(name).map(|contents| self.fit_to_catalog(name, contents))
+        {
             Ok((copy, contents)) => (copy.unreadable, contents.bytes()),
             Err(ReadError::Failed(why)) => return Err(why),
             Err(ReadError::Missing) if known.is_none() => return Ok(0),
@@ -248,8 +262,8 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         self.collect_garbage()
     }
 
-    /// Returns true if the file on the disk has another number of tasks than its bundle. Even a file with fewer tasks
-    /// may have some that were removed.
+    /// Returns true if the copy on the disk has another number of tasks than `file`, the catalog's name. Even a copy
+    /// with fewer tasks may contain some that the catalog has removed.
     pub(super) fn is_outdated(&self, file: FileName) -> bool {
         self.on_disk(file).is_some_and(|copy| copy.name != file)
     }
@@ -276,22 +290,25 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             Err(ReadError::Failed(why)) => return Err(why),
             Err(ReadError::Missing | ReadError::Damaged) => contents,
         };
-        let (copy, contents) = self.as_listed(file, contents);
+        let (copy, contents) = self.fit_to_catalog(file, contents);
         self.write(copy, &contents.encode(copy.name))
     }
 
     /// Returns the frames of a task. There are none if it was removed from its bundle.
     pub(super) fn frames(&mut self, file: FileName, task: TaskId) -> Result<Vec<Bytes>, ReadError> {
-        let is_required = self.listed(file).is_some();
-        if is_required && !self.is_in_bundle(task, file) {
+        let is_in_catalog = self.listed(file).is_some();
+        if is_in_catalog && !self.is_in_bundle(task, file) {
             return Ok(Vec::new());
         }
         let name = self.best(file).ok_or(ReadError::Missing)?.name;
-        let known = self.table.take().filter(|(known, _)| *known == name).map(|(_, table)| table);
+
+        // Look the task up in the file's table, which is read unless it is cached. If the catalog lists the task but
+        // the file lacks it, that counts as damage.
+        let cached_table = self.table.take().filter(|(cached, _)| *cached == name).map(|(_, table)| table);
         let mut read = |offset, len| self.read(name, offset, len);
-        let found = known.map_or_else(|| FrameTable::read(name, &mut read), Ok).and_then(|table| {
+        let found = cached_table.map_or_else(|| FrameTable::read(name, &mut read), Ok).and_then(|table| {
             let frames = table.frames(task, &mut read)?;
-            if is_required && frames.is_empty() { Err(ReadError::Damaged) } else { Ok((table, frames)) }
+            if is_in_catalog && frames.is_empty() { Err(ReadError::Damaged) } else { Ok((table, frames)) }
         });
         let (table, frames) = found.inspect_err(|error| self.note_error(file, error))?;
         self.table = Some((name, table));
@@ -323,16 +340,17 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             Some((known, content)) if known == listed => content,
             _ => {
                 let contents = self.contents(name)?;
-                self.as_listed(name, contents).1.encode(listed).into()
+                self.fit_to_catalog(name, contents).1.encode(listed).into()
             }
         };
         self.salvaged = Some((listed, content.clone()));
         Ok(content)
     }
 
-    /// Returns the tasks of a file that the catalog lists, with the name and the condition of a copy that has them. If
-    /// the catalog does not list the bundle, all tasks stay.
-    fn as_listed(&self, name: FileName, mut contents: BundleContents) -> (FileCopy, BundleContents) {
+    /// Adapts the contents of a file to the catalog, by dropping the tasks that were removed from the bundle. Also
+    /// returns a `FileCopy` for the result, with the catalog's name and the number of tasks that are damaged or absent.
+    /// If the catalog does not list the bundle, the name and all tasks stay.
+    fn fit_to_catalog(&self, name: FileName, mut contents: BundleContents) -> (FileCopy, BundleContents) {
         let listed = self.listed(name);
         if listed.is_some() {
             contents.retain(|task| self.is_in_bundle(task, name));
@@ -350,6 +368,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         BundleContents::read(name, &mut |offset, len| disk.read(name, offset, len))
     }
 
+    /// Reads a whole file, from memory if it is borrowed, and otherwise from the disk.
     fn contents(&mut self, name: FileName) -> Result<BundleContents, ReadError> {
         BundleContents::read(name, &mut |offset, len| self.read(name, offset, len))
     }
@@ -375,6 +394,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         (self.salvaged, self.table) = (None, None);
     }
 
+    /// Marks the copy on the disk as damaged if a read has found it damaged or missing.
     fn note_error(&mut self, file: FileName, error: &ReadError) {
         if let (Some(copy), ReadError::Missing | ReadError::Damaged) = (self.on_disk(file), error) {
             self.stored.insert(file.bundle, FileCopy { unreadable: copy.unreadable.max(1), ..copy });

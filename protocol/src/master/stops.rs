@@ -4,8 +4,12 @@
 //! Suppose that a running task is cancelled. Its grant ends immediately, but its handler may need time to return. Until
 //! the log records that it has, the attempt is *stopping* and still holds its resources.
 //!
-//! Two fields of the master have similar names. `stopping` has all stopping attempts, and `stops` has the confirmations
-//! that the log has not recorded yet. A worker's *ledger* is the master's account of what occupies that worker.
+//! 1. `on_stopping` adds the attempt to the master's field `stopping`, and to `stopping_at`, its index by worker. It
+//!    asks the worker to stop the attempt, and `repeat_stops` repeats that request.
+//! 2. `on_confirmed` adds the worker's confirmation to the field `stops`. The master proposes the entries of that field
+//!    for the log, together with its other decisions.
+//! 3. `on_stopped` runs when the log has recorded the stop. It removes the attempt from these fields, and from the
+//!    worker's *ledger*, the master's account of what occupies that worker.
 //!
 //! # Invariants
 //!
@@ -67,6 +71,7 @@ impl Master {
             if let Some(worker) = self.workers.get_mut(&stopping.node)
                 && worker.ledger.stage(fence) == Some(LedgerStage::Stopping)
             {
+                // If this frees resources, a waiting task may fit, so the master must try to place tasks again.
                 self.needs_placement |=
                     worker.ledger.remove(LedgerKey::Attempt(fence)).is_some_and(|it| it.has_resources());
             }

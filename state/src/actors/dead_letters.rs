@@ -1,8 +1,13 @@
 //! Dead letters: messages to actors that have failed permanently, and whose sender does not wait for a reply. They are
 //! kept for an operator, who can replay or remove them.
 //!
-//! A message in a mailbox is called a *letter*, and its *place* is its sort key there. Its *note* holds further facts,
-//! such as its origin. Notes exist since cluster version 8 (`has_notes`).
+//! Suppose that a client sends a message with an idempotency key, and the actor keeps failing on it. `give_up_first`
+//! takes the message out of the mailbox. As for any handled message, a *reply* is stored, here the failure, and that
+//! reply holds the key. The reply is kept until the operator decides: `retry_dead` puts the message and its key back
+//! into the mailbox, and `remove_dead` lets the reply expire.
+//!
+//! A message in a mailbox is called a *letter*. Its *place* is its sort key there, which equals its id unless it was
+//! replayed. Its *note* holds further facts, such as its origin. Notes exist since cluster version 8 (`has_notes`).
 //!
 //! # Invariants
 //!
@@ -23,16 +28,18 @@ impl Actors {
     /// actor waits for that reply, the message becomes a dead letter.
     pub(super) fn give_up_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
         let Some((place, letter)) = self.letters_of(actor).next() else { return };
+        // `once` is the idempotency key, and `keep` is its retention period.
         let NewMessage { body, is_call, once, keep } = letter.message.clone();
         let (id, failure) = (self.notes.id_at(place), failure.shortened());
         let (origin, is_awaited) = (self.notes.origin_of(id), is_call || self.waits.awaits_reply(id));
+        // Removes the letter from the mailbox, and stores the failure as its reply.
         self.complete(actor, std::iter::once(LetterContent::Done(Err(failure.clone()))), step);
         if is_awaited || is_on(Bug::DropsDeadLetters) {
             return;
         }
         if self.has_notes {
             // The stored reply holds the idempotency key, so it must not expire while the dead letter exists. The note
-            // remembers for how long to keep the key after the dead letter is removed. `once` is that key.
+            // remembers for how long to keep the key after the dead letter is removed.
             self.notes.add(id, Note { origin, keep: once.map(|_| keep), ..Note::default() });
             self.keep_reply(id, ClusterTime::NEVER);
         }
@@ -57,7 +64,9 @@ impl Actors {
             // new place at the end of the mailbox.
             let Note { origin, keep, .. } = self.notes.take(id);
             if let Some(Reply { once, until, .. }) = self.take_reply(id) {
-                (letter.message.once, letter.message.keep) = (once, keep.unwrap_or_else(|| until.since(step.time)));
+                letter.message.once = once;
+                // If the note has no retention period, the remaining lifetime of the reply takes its place.
+                letter.message.keep = keep.unwrap_or_else(|| until.since(step.time));
             }
             self.notes.add(id, Note { origin, place: Some(place), ..Note::default() });
         }

@@ -1,10 +1,12 @@
 //! The fencing tokens that a holder takes under a grant, after the grant's own token.
 //!
-//! When a sharded actor fails, its next instance needs a greater token. The other actors of its shard keep running with
-//! their earlier tokens, so the condition `held` must accept all of these tokens until the grant ends.
+//! When a sharded actor fails, its next instance needs a greater token, although the shard's grant stays the same. The
+//! other actors of the shard keep running with their earlier tokens. A transaction can require that a token is still
+//! valid (`Condition::Held`), and that check must accept all of these tokens until the grant ends.
 //!
 //! A list of tokens would grow with every failure. A grant therefore reserves *blocks* of consecutive revisions, each
-//! twice as long as the previous one, and takes its tokens from the last block. A million tokens need 20 blocks.
+//! twice as long as the previous one, and takes its tokens from the last block. For example, the blocks may be 500,
+//! 730 to 731, and 900 to 903. A million tokens need 20 blocks.
 //!
 //! # Invariants
 //!
@@ -46,7 +48,8 @@ impl Shards {
         let mut tokens = self.later_tokens.remove(&key).unwrap_or_default();
         let token = tokens.take_next(step);
         self.later_tokens.insert(&key, tokens);
-        // Like every change, this one needs a new revision, even if its token was reserved earlier.
+        // Like every change, this one needs a new revision, even if its token was reserved earlier. `change`
+        // records that revision in the member, which needs no other edit.
         self.change(id, session, step, |_| {})?;
         Ok(token)
     }
@@ -85,6 +88,7 @@ impl LaterTokens {
 
     /// Takes the next token of the last block, or reserves a new block if that one is used up.
     fn take_next(&mut self, step: &mut Step<'_>) -> Fence {
+        // The block at index `i` has `2^i` revisions, so the last block is half as long as the next one.
         let next_length = 1_u64 << self.0.len();
         if let Some((first, last)) = self.0.last_mut()
             && last.0 - first.0 + 1 < next_length / 2
@@ -92,6 +96,7 @@ impl LaterTokens {
             last.0 += 1;
             return *last;
         }
+        // `grant` takes the cluster's next revision. Advancing the counter further reserves the rest of the block.
         let first = Fence::from(step.grant());
         step.revision.0 += next_length - 1;
         self.0.push((first, first));

@@ -7,7 +7,8 @@
 //! The size that a record counts for is called its *weight*. It is computed from the content, so that it is the same on
 //! all replicas.
 //!
-//! Clusters before version 3 have simpler rules (`Weights::First`), which ignore the master's queues.
+//! The master sorts waiting tasks into queues, and the memory of these queues is counted, too. Clusters before version
+//! 3 have simpler rules (`Weights::First`), which ignore it.
 
 use std::collections::BTreeSet;
 
@@ -47,6 +48,8 @@ impl Tasks {
         if options.is_empty() {
             return without_options;
         }
+
+        // `options` has the options of single tasks, by their indexes in `tasks`. Only those of fresh tasks count.
         let is_fresh = |index: u32| tasks.get(index as usize).is_some_and(|spec| self.is_fresh(spec));
         let new_options = || options.iter().filter(|(index, _)| is_fresh(**index)).map(|(_, options)| options);
         // Each combination of submitter, tenant and resources may need its own queue.
@@ -70,11 +73,16 @@ impl Tasks {
 
     /// Returns the size of all tasks, in bytes.
     pub fn bytes(&self) -> u64 {
-        let plans =
+        // `unmet` has the unmet dependencies of replayable tasks, and `runners` the external workers of attempts.
+        let for_running =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
-        let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
-        let traces = self.lineages.bytes() + self.erased.bytes() + self.archive.bytes() + self.uploads.bytes();
-        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + traces + kept
+        // These features affect how long a record is kept. `acknowledged` has the tasks whose submitter has confirmed
+        // the outcome.
+        let for_retention = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
+        // `lineages` has the links from finished tasks to their replays and retries.
+        let others = self.lineages.bytes() + self.erased.bytes() + self.archive.bytes() + self.uploads.bytes();
+        // `charged` is the size of the records, except the ones that are retained for replay, which count for no quota.
+        self.records.sizes().charged + self.master_bytes() + for_running + self.permits.bytes() + others + for_retention
     }
 
     /// Returns the memory that the master needs for pending tasks, in bytes: the queues without their tasks, and a copy
@@ -97,7 +105,9 @@ impl Tasks {
         let overhead = self.records.counts().assigned * per_unpacked
             + self.records.counts().pending * per_pending
             + self.queues.expiring().len() as u64 * PACKED_BYTES;
+        // An image also has the records that are `retained` for replay, although they are not `charged` to the quota.
         let records = (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(overhead);
+        // The archive's lists of tasks and keys are estimated at half of the memory that they take.
         records + self.undo.bytes() + self.archive.bytes() / 2
     }
 

@@ -1,6 +1,9 @@
 //! Failures of a task's earlier attempts, which influence the choice of the next worker.
 //!
-//! They are computed from the task's record and from the table of its external workers, so every new master knows them.
+//! Suppose that the first attempt of a task has failed on worker A, and the second was lost when worker B died. The
+//! master should know this when it places the third. `FailureHistory::of` computes these facts from the *history lines*
+//! in the task's record, which list events such as the grant and the failure of an attempt. All its input is in the
+//! replicated state, so every new master knows them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,9 +19,10 @@ pub struct FailureHistory {
     /// Attempts whose worker died. Once their number reaches [`MAX_DEATHS`](crate::bounds::MAX_DEATHS), they count as
     /// failures, too.
     pub deaths: u32,
-    /// Attempts that were lost, but do not count against the task. See [`ReleaseCause::NotHeld`].
+    /// Attempts that were lost, but do not count against the task ([`ReleaseCause::NotHeld`]), for example because
+    /// their worker has left the cluster.
     pub spared: u32,
-    /// Sites at which an attempt failed, in order.
+    /// Sites at which an attempt failed, sorted and without duplicates.
     pub failed_on: Vec<Site>,
     /// Workers at which an attempt was lost, ordered by id.
     pub lost_on: Vec<NodeId>,
@@ -69,7 +73,7 @@ impl LiveTask {
 
 impl FailureHistory {
     /// Computes the failure history from the history lines of a task. Returns `None` if nothing went wrong, which is
-    /// the usual case. `site_of` gets the number and the node of an attempt.
+    /// the usual case. `site_of` returns the site of an attempt, given its number and its node.
     pub(in crate::tasks) fn of(
         failures: u32,
         deaths: u32,
@@ -80,12 +84,14 @@ impl FailureHistory {
         // The number, the node and the start of the attempt that was granted last, until its end is found.
         let mut current: Option<(u32, NodeId, ClusterTime)> = None;
         for line in history {
+            // An attempt has either failed (`false`) or was lost (`true`). All other lines continue with the next one.
             let is_lost = match &line.what {
                 HistoryEvent::Assigned(node) => {
                     current = Some((line.attempt, *node, line.at));
                     continue;
                 }
                 HistoryEvent::Failed(_) | HistoryEvent::Released(ReleaseCause::TimedOut) => false,
+                // The attempt has never started.
                 HistoryEvent::Released(ReleaseCause::HandedBack) => continue,
                 HistoryEvent::Released(cause) => {
                     failure_history.spared += u32::from(*cause == ReleaseCause::NotHeld);
@@ -94,6 +100,8 @@ impl FailureHistory {
                 }
                 HistoryEvent::Done | HistoryEvent::LateResultRefused(_) | HistoryEvent::Cancelled => continue,
             };
+
+            // The site is known only from the attempt's grant, whose line may have been dropped from a long history.
             let Some((_, node, since)) = current.take_if(|(attempt, ..)| *attempt == line.attempt) else { continue };
             let site = site_of(line.attempt, node);
             if is_lost {

@@ -1,25 +1,28 @@
 """The check that new code does not drop a signal that the task has received.
 
-Suppose that a cart has received five items in a loop, and a deployment then lowers the number of iterations to three,
-or renames the waits. A received signal does not return to the queue, so items would be lost. The rule is:
+Suppose that a cart has received five items through the waits ``item-1`` to ``item-5``, and then runs the step ``pay``.
+A deployment lowers the number of iterations to three, or renames the waits. A received signal does not return to the
+queue, so items would be lost. The task pauses instead, until suitable code is deployed. The rule is:
 
     The function may leave out a wait that has delivered its signal only if that wait was *removed*: the function
     continues with the stored steps after it, no new wait takes its place, and no loop is cut short.
 
-Waits form a *loop* if their names differ only in digits. A wait that is not reached yet may still follow, for example
-after an added step. So the task pauses at the first of three points at which the rule is evidently broken: a new wait
-opens in place of the old one, new work follows a loop that is cut short, or the round ends. A *round* is the life of a
-task up to its result, its final failure or its next ``restart``.
+Waits count as one *loop* if their names differ only in digits. A wait that the function has not reached yet may still
+follow, for example after an added step. So the task pauses only when the rule is evidently broken, at one of three
+points. Read these methods first:
 
-The verdict depends only on the stored steps and on the code of this attempt, so deploying suitable code ends the pause.
-A *rollback* is such a deployment of the earlier code.
+1. ``check_new_wait``: a new wait opens in place of the old one, such as ``product-1`` in place of ``item-1``.
+2. ``check_new_work``: a new step begins after a loop that is cut short, such as ``pay`` after ``item-3``.
+3. ``check_end``: the task returns its result, fails permanently or restarts.
 
-A ``Record`` is a stored step, and a step is *reached* once the function has come to it in this attempt. A record has
-two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end. A wait is *withdrawn*
-when the function stops awaiting it. A step is *reopened* if a withdrawal, a replay or an operator has opened it again.
-``patched`` is the step with which new code keeps the old behaviour for tasks that began earlier.
+Each check compares the stored steps with the steps that this attempt has reached. A stored step is a ``Record``, and
+has two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end.
 
-An attempt with a checkpoint skips stored steps although its code is unchanged, so most checks do not apply to it.
+Unchanged or restored code can leave out a wait, too. This is harmless, and causes most of the special cases below:
+
+* An attempt with a checkpoint skips stored steps.
+* After a *rollback*, a deployment that restores the earlier code, the function skips the waits of the newer code.
+* A replay repeats some steps, whose new outcomes may take the function along another path.
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ class _PassedWait(NamedTuple):
     """A wait for signals that has returned to the function in this attempt."""
 
     record: Record
-    #: The number of steps that the attempt had reached by then.
+    #: The number of steps that the attempt had reached by then, which is an index into ``DroppedSignals._path``.
     path_length: int
     #: The thread that has passed it.
     thread: int
@@ -83,18 +86,27 @@ class DroppedSignals:
             self._loops.setdefault(_loop_of(record["name"]), []).append(passed)
 
     def check_new_wait(self, name: str, sources: Collection[str], progress: Progress) -> None:
-        """Pause the task if the new wait ``name`` takes the place of an old one. ``sources`` are its signals."""
+        """Pause the task if the new wait ``name`` takes the place of an old one.
+
+        ``sources`` are the names of the signals and steps that can end the new wait.
+        """
+        # A wait in `discarded_waits` is not really new: an operator has discarded its signal, so that it waits again.
         if self._records.has_checkpoint or name in self._records.discarded_waits:
             return
-        # Find the stored step that the earlier code has received next at this point. Steps of `patched` are skipped,
+
+        # Find the stored step whose outcome the earlier code received next at this point. A function calls `patched` to
+        # choose between old and new code, and the choice is stored as a step (`is_patch`). Such steps are skipped,
         # because a rollback leaves out the `patched` in front of a wait, too.
         ends = (it["end_order"] for it in self._records.ended_but_unreached(self._reached) if not it.get("is_patch"))
         next_end = min((it for it in ends if it > progress.after_step), default=None)
-        # After a rollback, a loop continues at its withdrawn wait, whatever the other code has done there.
+
+        # If the newer code has stopped awaiting the next wait of a loop, that wait was withdrawn, and is in `reopened`.
+        # After a rollback, the loop continues at that wait, whatever the newer code has done in its place.
         resumes_loop = name in self._records.reopened and _loop_of(name) in self._loops
 
         def is_replaced(wait: Record) -> bool:
             """Return true if the new wait accepts the signal of this old wait, or stands at its position."""
+            # The `winner` of a wait is the source that has ended it.
             is_same_signal = (wait.get("winner") or wait["name"]) in sources and wait["end_order"] > progress.after_wait
             return is_same_signal or (wait["end_order"] == next_end and not resumes_loop)
 
@@ -106,23 +118,27 @@ class DroppedSignals:
 
         The step must not run, because its outcome would stay stored even after a rollback.
         """
-        # The function may have concurrent branches. If one of `open_steps` has a stored outcome (is in `orders`), its
-        # branch is about to continue, and may still reach the wait. So nothing is evident yet.
-        if not self._loops or name in self._records.reopened or any(it in self._records.orders for it in open_steps):
+        # A reopened step is not new: it is stored already, and only runs again.
+        if not self._loops or name in self._records.reopened:
+            return
+        # The function may have concurrent branches, and `open_steps` are the steps that they await. If one of these has
+        # ended (it is then in `orders`), its branch is about to continue, and may still reach the wait.
+        if any(it in self._records.orders for it in open_steps):
             return
         if (wait := self._wait_of_shortened_loop()) and self._has_left_loop(wait):
             raise _pause(f"the code begins the step `{name}` without reaching the wait", wait)
 
     def check_end(self) -> None:
-        """Pause the task if the end of its round would drop a signal."""
+        """Pause the task if its result, its final failure or its restart would drop a signal."""
         if wait := self.dropped_wait():
             remedy = ", or end the task with `tenure task resume TASK --result VALUE`"
             raise _pause("the code ends without reaching the wait", wait, remedy)
 
     def dropped_wait(self) -> Record | None:
-        """Return a wait whose signal would be lost if the round ended here."""
+        """Return a wait whose signal would be lost if the task finished or restarted here."""
         if (wait := self._wait_of_shortened_loop()) or self._records.has_checkpoint:
             return wait
+        # No loop is cut short. Another left-out wait was merely removed if the function has continued after it.
         if (wait := self._last_unexplained(self._left_out())) is None or self._continues_after(wait, self._reached):
             return None
         # A passed wait that was created before the left-out wait, but ended after it, shows a rollback: the function
@@ -146,7 +162,10 @@ class DroppedSignals:
         return None if wait is None or self._records.may_be_skipped_by_replay(wait) else wait
 
     def _wait_of_shortened_loop(self) -> Record | None:
-        """Return the last wait that the function has left out after earlier waits of the same loop."""
+        """Return the last wait that the function has left out after earlier waits of the same loop.
+
+        In the example of the cart, that is ``item-5``.
+        """
 
         def is_in_shortened_loop(wait: Record) -> bool:
             passed, end = [it.record for it in self._loops.get(_loop_of(wait["name"]), ())], wait["end_order"]
@@ -161,19 +180,25 @@ class DroppedSignals:
     def _has_left_loop(self, wait: Record) -> bool:
         """Return true if the function is evidently past the loop of this wait.
 
-        It has then reached a stored step after the wait, or has passed a whole iteration without an added step.
+        Either it has reached a stored step after the wait, or it has passed a whole iteration without an added step.
+        In the second case, the new step that it begins next cannot be a new part of the loop's body.
         """
         loop = self._loops[_loop_of(wait["name"])]
+        # If another thread runs the loop, a step of this thread says nothing about the loop's end.
         if loop[-1].thread != threading.get_ident():
             return False
-        not_after_wait = {it["name"] for it in self._records.earlier if not _follows(it, wait)}
+
+        # `earlier` has the steps that earlier attempts have reached. No step was added to the loop if all steps from
+        # its first to its last passed wait are among those that came before the end of the left-out wait.
+        older_steps = {it["name"] for it in self._records.earlier if not _follows(it, wait)}
         steps_in_loop = self._path[loop[0].path_length : loop[-1].path_length]
-        is_iteration_unchanged = len(loop) > 1 and not_after_wait.issuperset(steps_in_loop)
+        is_iteration_unchanged = len(loop) > 1 and older_steps.issuperset(steps_in_loop)
         return is_iteration_unchanged or self._continues_after(wait, self._path[loop[-1].path_length :])
 
     def _continues_after(self, wait: Record, reached: Container[str]) -> bool:
         """Return true if the function has reached a stored step after this wait, up to the next wait or child.
 
+        The search skips unreached steps that only run code (the kind ``run``), and ends at any other unreached step.
         Later steps prove nothing, because the new code may have added them in front of the wait.
         """
         for step in self._records.earlier:
@@ -192,13 +217,15 @@ def _loop_of(wait: str) -> str:
 
 def _follows(step: Record, wait: Record) -> bool:
     """Return true if an earlier attempt has reached a step after the end of a wait."""
-    # A signal that was sent early has a lower number than the steps before its wait.
+    # If a signal is sent before its wait begins, that wait's record is created early, and gets a low number. So the
+    # times are compared, too: `began_since` is true if the step began at or after the end of the wait.
     is_later = step["number"] > wait["number"] or began_since(step, wait)
     # A step that has ended before the wait does not follow it.
     return is_later and not 0 < (step.get("end_order") or 0) <= wait["end_order"]
 
 
 def _pause(event: str, wait: Record, further_remedy: str = "") -> Suspended:
+    """Return the exception that pauses the task. Its reason is ``event``, the name of the wait and the remedies."""
     # The answer of an existing `patched` is stored, and may be the very reason for the pause.
     remedy = "deploy the code that has received it again, or keep that code for this task behind a new `patched`"
     return Suspended("", f"{event} `{wait['name']}`, whose signal the task has received; {remedy}{further_remedy}")

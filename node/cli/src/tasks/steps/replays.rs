@@ -7,7 +7,7 @@
 //!
 //! A step is *undone* if its undo task has reversed its effect. The replay then runs that step and all later steps
 //! again, which is how a later step such as `charge` can be repeated. It *keeps* the other steps: it copies their
-//! outcomes from the dead task. `timeline::read_without_values` reads the steps of a task.
+//! outcomes from the dead task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +34,8 @@ pub(crate) async fn announce(
     }
     let CombinedPreview { repeated, kept_in_children, kept_after_failures, failed_undos } =
         preview(cluster, requests).await?;
+
+    // Print the notes and warnings. Each list is cut after `NAMED_STEPS_MAX` entries.
     if !kept_in_children.is_empty() {
         output.note(note_on_kept_steps(&kept_in_children));
     }
@@ -61,6 +63,8 @@ pub(crate) async fn announce(
     for (failed, later) in kept_after_failures.iter().take(NAMED_STEPS_MAX) {
         output.warning(&warning_of_kept_followers(failed, later));
     }
+
+    // After any warning, ask the operator. Without a terminal, `may_proceed` returns true.
     let is_harmless = repeated.is_empty() && failed_undos.is_empty() && kept_after_failures.is_empty();
     if is_harmless || may_proceed("Run these steps again?").await {
         return Ok(());
@@ -170,19 +174,23 @@ async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Comb
 /// Tells the user of the failures that a new replay keeps, and of work that it repeats although that work was not
 /// undone.
 pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: &ReplayedTask, output: &Output) {
+    // `id` is the dead task, and `replay` is the new task that replays it.
     let dead_steps = timeline::read_without_values(cluster, id).await.unwrap_or_default();
     if let Some(step) = dead_steps.iter().find(|step| step.has_failed_undo) {
         let name = step.name.escape_debug();
         output.warning(&format!("`{name}` of {id} was not undone, and {replay} repeats it with a new key"));
     }
+
+    // The rest looks for a failure or a timeout that the replay has kept, and that may make it fail again. Each step
+    // is wrapped in a `Document`, which `&**step` removes.
     // If no step of the dead task has failed or timed out, the replay cannot have kept such a step.
-    if last_setback(&Vec::from_iter(dead_steps.iter().map(|step| &**step))).is_none() {
+    if last_failure_or_timeout(&Vec::from_iter(dead_steps.iter().map(|step| &**step))).is_none() {
         return;
     }
     let steps = timeline::read_without_values(cluster, replay).await.unwrap_or_default();
     // A step with the attempt number 0 was not run by the replay, but copied from the dead task.
     let inherited = Vec::from_iter(steps.iter().map(|step| &**step).filter(|step| step.attempt == 0));
-    if let Some(kept) = last_setback(&inherited) {
+    if let Some(kept) = last_failure_or_timeout(&inherited) {
         let name = kept.name.escape_debug();
         let outcome = if kept.state == StepState::Elapsed { "timeout" } else { "failure" };
         let for_children =
@@ -194,15 +202,16 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
     }
 }
 
-/// Returns the last *setback*: a step that has failed or timed out. If a wait was a race between a signal and a timer,
-/// and the timer has won, that counts as a timeout, and the timer's step is returned.
-fn last_setback<'a>(steps: &[&'a Step]) -> Option<&'a Step> {
+/// Returns the last step that has failed or timed out. If a wait was a race between a signal and a timer, and the timer
+/// has won (it is the wait's `winner`), that counts as a timeout, and the timer's step is returned.
+fn last_failure_or_timeout<'a>(steps: &[&'a Step]) -> Option<&'a Step> {
     steps.iter().copied().rev().find_map(|step| {
         let has_won = |timer: &&Step| timer.kind == StepKind::Sleep && step.winner.as_ref() == Some(&timer.name);
         if is_failure(step) { Some(step) } else { steps.iter().copied().find(has_won) }
     })
 }
 
+/// Returns true if the step or one of its children has failed, or if it is a wait for a signal that has timed out.
 fn is_failure(step: &Step) -> bool {
     step.state == StepState::Failed
         || (step.kind == StepKind::Signal && step.state == StepState::Elapsed)
@@ -246,8 +255,8 @@ mod tests {
         ]))
         .unwrap();
         let steps = Vec::from_iter(&steps);
-        assert_eq!(last_setback(&steps).unwrap().name, "end");
-        assert_eq!(last_setback(&steps[..2]).unwrap().name, "reminder");
+        assert_eq!(last_failure_or_timeout(&steps).unwrap().name, "end");
+        assert_eq!(last_failure_or_timeout(&steps[..2]).unwrap().name, "reminder");
     }
 
     #[tokio::test]
