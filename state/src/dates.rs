@@ -1,6 +1,10 @@
 //! Passes the wall-clock date, which the leader reports in each log entry, to the parts of the state that depend on it:
 //! the start dates and deadlines of tasks, the expiry of tokens, and schedules. The "dates" of a schedule are its
 //! ticks.
+//!
+//! The state has no clock of its own. `observe_date` enters each reported date into the `calendar`, which converts
+//! cluster time to dates. For schedules, the master asks `due_dates` which ticks are due by its clock, proposes them,
+//! and `tick` applies that command.
 
 use std::sync::Arc;
 
@@ -54,6 +58,7 @@ impl State {
         if is_on(Bug::KeepsWrongDate) && self.date() > Some(date) {
             return;
         }
+        // If the date differs from the one that the calendar has expected, the tasks that wait for dates must be told.
         if self.calendar.observe(date, previous, self.time) {
             self.tasks.set_date(date, self.time);
         }
@@ -68,7 +73,11 @@ impl State {
     /// Handles the due ticks of schedules: each one submits its task, is skipped, or waits. Returns the number of
     /// schedules that could not continue.
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
+        // Check the last run of each due schedule first, because its tick may depend on that run.
         self.review_due_runs(due, changes);
+
+        // The new tasks must fit into the cluster's quota (`room`), the part of it that tasks may take (`share`), and
+        // the quotas of their prefixes (`ceilings`).
         let room = self.quota.left(self.bytes());
         let others = self.usage_beside(&self.tasks);
         let (share, ceilings) = (self.share_of_tasks(), others.ceilings());
@@ -76,6 +85,7 @@ impl State {
         let submitter =
             &mut TickSubmitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };
         let stuck = self.schedules.decide(due, &self.calendar, submitter);
+
         // Check again, because a missed tick may have to wait for a run that was just submitted.
         self.review_due_runs(due, changes);
         stuck

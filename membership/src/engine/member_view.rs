@@ -1,20 +1,18 @@
 //! The view of the members that the application sees. The engine updates it by comparing it with foca's table.
 //!
-//! foca is the library that implements SWIM, and there are two tables of members. *foca's table* has one *row* for each
-//! *neighbour*, the sample of members that this node probes (see `neighbours`). The engine's own table, `peers`, has
-//! all members, and a member in it is *listed*. A member is *active* if it is alive or suspected, and *absent*
-//! otherwise.
+//! Suppose that a member misses a probe. foca, the library that implements SWIM, marks it as suspected in its table.
+//! But foca reports only members that come and go. It does not report suspicions and refutations, nor whether a member
+//! crashed or left. So the engine finds the change itself:
 //!
-//! foca reports members that come and go. It does not report suspicions and refutations, nor whether a member crashed
-//! or left. So after every call into foca, `refresh` compares foca's table with its copy from the last time,
-//! `compared`. It passes each changed row to `update`, which changes `peers` and returns the event. `update_view` later
-//! applies these events to the application's `View`. The comparison is cheap, because foca's table is short in a
-//! cluster of any size.
+//! 1. After every call into foca, `refresh` compares foca's table with its copy from the last time, `compared`.
+//! 2. It passes each changed row to `update`, which changes the engine's own table, `peers`, and returns the event,
+//!    here `Suspected`.
+//! 3. `update_view` later applies the events to the application's `View`.
 //!
-//! Beside `peers`, the engine keeps four collections. `accused` has the suspected members that have missed a probe of
-//! this node. `doubted` has the active members that another node has reported as down. `unlisted` has the nodes whose
-//! tags have arrived before they were listed. `broadcasts` has the other facts that gossip carries: tags, leave
-//! messages and the current master.
+//! The comparison is cheap in a cluster of any size, because foca's table has rows only for the *neighbours*, the
+//! sample of members that this node probes (see `neighbours`). `peers` has all members, and a member in it is *listed*.
+//! A member is *active* if it is alive or suspected, and *absent* otherwise. The other facts that gossip carries are in
+//! `broadcasts`: tags, leave messages and the current master.
 //!
 //! What foca calls a member's `incarnation` is its refutation counter, which this crate calls `generation`. Our own
 //! incarnation is the number of a node's process.
@@ -120,13 +118,15 @@ impl Engine {
     pub(super) fn on_heard(&mut self, now: Nanos, header: &Header<Identity>) {
         self.mark_heard(now, &header.src);
         if matches!(header.message, FocaMessage::Ack(_)) && self.is_present(&header.src) {
+            // `accused` has the suspected members that have missed a probe of this node.
             self.accused.remove(&header.src.node);
         }
         let Some((pinged, number, at)) = self.ping else { return };
         if header.message == FocaMessage::Ack(number) && header.src == pinged {
             self.ping = None;
             self.peers.set_rtt(pinged.node, now.since(at));
-            // A worker has answered directly, so no firewall confines this node to the voters (see `relay`).
+            // If probes have lately succeeded only through a voter (a relay), a firewall may separate this node from
+            // the other workers. A direct response from a member that is no relay disproves that.
             if self.relayed_probes > 0 && !self.relays().contains(&pinged) {
                 self.relayed_probes = 0;
             }
@@ -171,6 +171,7 @@ impl Engine {
     /// publishes the round-trip times.
     pub(super) fn maintain(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.maintain_at = now + self.timing.gossip * MAINTAIN_EVERY;
+        // Restart the count of the table entries that were sent since the last maintenance.
         self.sent_entries = 0;
         self.is_view_stale = true;
         self.forget_expired(now, effects);
@@ -178,10 +179,12 @@ impl Engine {
         if !self.is_large() {
             self.ask_for_tags(now, effects);
         }
+        // Adapt foca's settings to the size of the cluster. `count` notes a failure in the statistics.
         let outcome = self.foca.set_config(sized_config(&self.timing, self.peers.active().len()));
         self.count(outcome);
     }
 
+    /// Converts foca's state of a member. A member that is down has left if its leave message has arrived.
     fn seen_as(&self, id: &Identity, state: State) -> MemberState {
         match state {
             State::Alive => MemberState::Alive,
@@ -229,6 +232,8 @@ impl Engine {
 
     /// Updates the collections beside `peers` after a member has changed.
     fn track(&mut self, id: Identity, is_active: bool, old: Option<&MemberRecord>) {
+        // `accused` has the suspects that have missed a probe of this node, `unlisted` the nodes whose tags have
+        // arrived before they were listed, and `doubted` the active members that another node has reported as down.
         self.accused.remove(&id.node);
         self.unlisted.remove(&id.node);
         if !is_active || old.is_some_and(|old| *old.id != id) {
@@ -243,6 +248,7 @@ impl Engine {
             // The member has become active, so it gets the same random chance to be a neighbour as all others.
             self.draw_neighbour(id.node);
         }
+        // A listed member needs no tombstone. If an operator has removed it, it is forgotten now that it is absent.
         let mut broadcasts = self.broadcasts.lock();
         broadcasts.tombstones.remove(id.node);
         if !is_active && broadcasts.is_removed(&id) {
@@ -259,6 +265,7 @@ impl Engine {
         };
         for node in changed {
             if self.peers.get(node).is_none() && node != self.me().node {
+                // The tags have arrived before the member itself.
                 self.unlisted.insert(node, now);
             }
             let Some(mut peer) = self.peers.get(node).filter(|peer| peer.is_active()).cloned() else { continue };

@@ -1,18 +1,19 @@
 //! The workers' offers in the log. The master keeps each of them equal to the latest offer that the worker has sent.
 //!
-//! An offer lists a worker's task types, labels, slots and resources. The worker sends a new `Hello` when it changes.
+//! Suppose that a worker gets a new label. It sends a new `Hello` with its offer: its task types, labels, slots and
+//! resources. `record_offer` then decides on an *opening*, the command that opens a worker's session or changes an open
+//! one. The decision is *pending* in `self.openings` until the log has it. In the same way, `self.endings` has the
+//! pending ends of sessions.
 //!
-//! An update may not fit among the pending decisions, may be rejected, or may be overwritten by an older update that
-//! was still in flight. So the master compares the two offers again at each report of the worker, and whenever the log
+//! An opening may not fit among the pending decisions, may be rejected, or may be overwritten by an older one that was
+//! still in flight. So `correct_offer` compares the two offers again at each report of the worker, and whenever the log
 //! changes the worker's session.
 //!
-//! The master records an offer with an *opening*: the command that opens a worker's session or changes an open one. It
-//! also adds one part of its own to the recorded offer, `failing`, which reports the tasks that keep failing at this
-//! worker. That part is ignored when offers are compared.
+//! The master also adds one part of its own to the recorded offer, `failing`, which reports the tasks that keep failing
+//! at this worker (`record_failing`). That part is ignored when offers are compared.
 //!
-//! A *decision* is a command that the master has chosen, and is *pending* until the log has it. `self.openings` holds
-//! the pending openings, and `self.endings` the pending ends of sessions. In identifiers, `outside` describes an
-//! external worker, and is `None` for a node. A `Welcome` is the master's response to a `Hello`.
+//! In identifiers, `outside` describes an external worker, and is `None` for a node. A `Welcome` is the master's
+//! response to a `Hello`.
 //!
 //! # Invariants
 //!
@@ -90,6 +91,8 @@ impl Master {
     /// failing, and clears it for those that have recovered. The *scope* of such a report names the job or the tenant
     /// of the tasks.
     pub(super) fn record_failing(&mut self, now: Nanos, effects: &mut Effects) {
+        // The flag is set whenever the master's records of failures may have changed. They are compared at most once
+        // in each renewal interval.
         if !self.has_faults_to_note || now < self.note_faults_at {
             return;
         }
@@ -121,6 +124,7 @@ impl Master {
                 self.has_faults_to_note = true;
                 continue;
             }
+            // `as_stored` truncates a long failure message, as the encoding of the log does.
             let offer = WorkerOffer { failing, failing_scope, failing_submitter, ..session.offer.without_failing() }
                 .as_stored();
             let log_line = offer.failing_in_words().unwrap_or_else(|| format!("{} gets all tasks again", offer.label));

@@ -3,8 +3,12 @@
 //!
 //! Suppose that two tenants each have thousands of waiting tasks, and use equal parts of the cluster (their *shares*).
 //! The master then serves the tenant that has waited longest since its last grant. For that, it numbers its grants, and
-//! a tenant's *turn* is the number of its latest grant. The module `order` reads these numbers when it chooses the next
-//! task.
+//! a tenant's *turn* is the number of its latest grant. `take` records it, and the module `order` reads it with
+//! `last_turn` when it chooses the next task.
+//!
+//! `FairTurns` has two more counters against starvation. `placed` gives every eighth grant (`AGED_EVERY`) to the oldest
+//! task, so that high priorities cannot hold it back forever. And if there are too many tenants to visit in one pass
+//! over the ready tasks, `begin` makes the next pass continue where the last one has stopped.
 //!
 //! # Invariants
 //!
@@ -36,7 +40,7 @@ pub(super) struct FairTurns {
     last: u64,
     /// The last turns, by submitter.
     submitters: BTreeMap<String, SubmitterTurns>,
-    /// The submitters and tenants, ordered by their last turns.
+    /// The pairs of submitter and tenant, by their last turns. It tells which one to forget first.
     order: BTreeMap<u64, (String, String)>,
     /// The tenant with which the next placement (pass over the ready tasks) begins, if there are too many tenants for
     /// one pass.
@@ -61,7 +65,8 @@ impl FairTurns {
         self.placed = (self.placed + 1) % AGED_EVERY;
     }
 
-    /// Returns the last turn of the submitter or of the tenant of such a task. The lowest turn goes first.
+    /// Returns the last turn of the submitter or of the tenant of such a task. The lowest turn goes first, and zero
+    /// means that there was none.
     pub(super) fn last_turn(&self, level: ShareLevel, requirements: &Requirements) -> u64 {
         find(&self.submitters, &requirements.submitter).map_or(0, |turns| match level {
             ShareLevel::Submitter => turns.last,
@@ -71,6 +76,7 @@ impl FairTurns {
 
     /// Records that such a task was placed.
     pub(super) fn take(&mut self, requirements @ Requirements { submitter, tenant, .. }: &Requirements) {
+        // Move the tenant to the end of `order`, and reuse its strings if it has had a turn before.
         let earlier = self.last_turn(ShareLevel::Tenant, requirements);
         let names = self.order.remove(&earlier).unwrap_or_else(|| (submitter.clone(), tenant.clone()));
         if self.order.len() >= TENANTS_MAX {
@@ -90,6 +96,7 @@ impl FairTurns {
         change_entry(&mut self.submitters, &submitter, |turns| {
             turns.tenants.remove(&tenant);
             if turns.tenants.is_empty() {
+                // `change_entry` removes an entry that is left with its default value.
                 turns.last = 0;
             }
         });

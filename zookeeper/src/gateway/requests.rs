@@ -1,22 +1,25 @@
 //! Requests: a connection executes them in order, reads from the copy of the tree and writes through the log.
 //!
 //! This is the part of `Gateway` that works through the requests of one ZooKeeper client. `advance` repeats
-//! `do_next_work` until the connection has to wait. A request that needs the cluster becomes a *call*. The connection
-//! is then `Calling` until `on_outcome` brings the response, and `Settling` until `reply_to_call` has sent its replies.
-//! In between, the gateway's copy of the tree may have to catch up, because the watch events of a write must reach the
-//! client before its reply.
+//! `do_next_work` until the connection has to wait. A write takes the connection through these phases:
 //!
-//! Each request gets a *ticket*, which numbers the requests in the order of their arrival. A linearizable read waits
-//! for a *proof* for its ticket: evidence that the copy has every write that was acknowledged before the read arrived.
-//! `self.freshness` tracks these proofs.
+//! 1. `Ready`: `execute_next` sends the write to the cluster, in a *call*.
+//! 2. `Calling`: the connection waits until `on_outcome` brings the response.
+//! 3. `Settling`: the gateway's copy of the tree may have to catch up, because the watch events of a write must reach
+//!    the client before its reply. `reply_to_call` then sends the reply, and the connection is `Ready` again.
+//!
+//! A read is answered from the copy, but only with a *proof* that the copy has every write that was acknowledged before
+//! the read arrived. `self.freshness` tracks these proofs by *tickets*, which number the requests as they arrive.
 //!
 //! Consecutive requests of a connection go to the log as one *batch*. If a client sends a write, a read and another
 //! write, the read must see only the first write. So it is answered from a *read point*, a copy of the tree between the
 //! two writes, which this node's replica delivers.
 //!
-//! The *lease* is the time for which the gateway knows that the client's session is alive. `may_reply` holds replies
-//! back while the lease does not allow them. An *xid* is the client's number for a request, and a *zxid* is a revision.
-//! The error `HangUp` closes the connection, and may carry a line for the node's log.
+//! A client takes each reply as a sign that its session is alive. So `may_reply` holds replies back while the session's
+//! *lease*, the time for which the gateway knows that it is alive, does not allow them.
+//!
+//! In ZooKeeper's terms, an *xid* is the client's number for a request, and a *zxid* is a revision. The error `HangUp`
+//! closes the connection, and may carry a line for the node's log.
 
 use std::time::Duration;
 
@@ -102,6 +105,7 @@ impl Gateway {
         }
         let has_progressed = match connection.phase {
             ConnectionPhase::Greeting | ConnectionPhase::Calling(_) => false,
+            // The replica has not delivered the read points for the reads in the batch yet.
             ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
             // A size of zero means that the connection has no watches, so no event can belong before the replies.
             ConnectionPhase::Settling(revision, ClusterCallOutcome::Written) if self.watches.bytes_of(id) == 0 => {
@@ -150,6 +154,7 @@ impl Gateway {
         else {
             return Ok(false);
         };
+        // No reply of a batch is left, so the call is complete.
         match outcome {
             ClusterCallOutcome::Connected(hello, lease, current) => {
                 self.on_connected((id, connection), hello, lease, current)?
@@ -233,6 +238,7 @@ impl Gateway {
             connection.reply(xid, NO_NEW_ZXID, &Err(Code::NEEDS_SASL));
             return Err(Code::NEEDS_SASL.into());
         }
+
         // `current` is the connection as the cluster knows it. A read-only client has none, and none of its requests go
         // to the log.
         if let Some(current) = current {
@@ -260,6 +266,8 @@ impl Gateway {
                 return self.wait_for_commit(id, connection);
             }
         }
+
+        // Answer the request on this node. `request` is `None` if it cannot be decoded.
         if !connection.may_reply(self.now) {
             return Ok(false);
         }
@@ -280,6 +288,8 @@ impl Gateway {
             &result,
         );
         self.latency.record(self.now.since(at));
+
+        // Some replies are the last ones of their connection.
         match result {
             Err(code @ (Code::UNIMPLEMENTED | Code::AUTH_FAILED)) => {
                 self.counts.failed_logins += u64::from(code == Code::AUTH_FAILED);

@@ -1,16 +1,23 @@
-//! The polls with which HTTP workers fetch attempts.
+//! The polls with which external workers fetch attempts over HTTP.
 //!
-//! A poll is a long-polling request. It is *outdated* if the worker may have abandoned it, and so may never read its
-//! response: either a newer poll has arrived, or the rules in `recent_exchanges` apply. An attempt is *unanswered* if
-//! it was in a response that the worker has not read, which the worker shows by repeating the key of its poll.
+//! A worker with a free slot sends a *poll*, a request that lists the attempts that it has, and waits at this node
+//! until there is a new one. `fetch` handles it: `begin_poll` applies what the worker reports, `open_poll` notes that
+//! the poll is waiting, and a loop then waits until `has_offer` finds an attempt and `take` hands it out.
 //!
-//! A worker is named by its secret `id`. Its `intake` decides how many attempts it may fetch, and `news` wakes its
-//! polls when the table changes. A `Relayed` is an attempt that this node passes on to a worker. A worker with a
-//! session has a `stay`, its state while it is connected to this node. `tell` sends an input to this node's worker
-//! state machine.
+//! The difficulty is that the worker may never read a response, and the attempts in it would then count as dropped.
+//! There are two protections:
 //!
-//! `fetch` handles a poll: `begin_poll` applies what the worker reports, `open_poll` notes that it is waiting, and a
-//! loop then waits until `has_offer` finds an attempt and `take` hands it out.
+//! * A poll may have a key, which the worker changes whenever it has read a response. If the next poll has the same
+//!   key, the attempts of the last response are *unanswered*, and are sent again.
+//! * A poll gets no attempts if it is *outdated*, which means that the worker may have abandoned it. That is so if a
+//!   newer poll has arrived. A worker that uses no keys may also abandon its poll whenever one of its attempts ends, so
+//!   its poll is outdated if it lists an attempt that was just reported (see `recent_exchanges`).
+//!
+//! The `table` has a record for each worker, under its secret `id`, and a `Relayed` for each attempt that this node
+//! passes on to a worker. An attempt's `owner` is the worker to which the master has granted it, and its `holder` is
+//! the worker that has fetched it. In an old cluster, workers have no sessions, so attempts are granted to the node and
+//! have no owner. `tell` sends an input to this node's worker state machine, and `step` sends one to the state machine
+//! of a single attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -56,6 +63,7 @@ impl<'a> Poll<'a> {
 struct OpenPoll<'a> {
     workers: &'a HttpWorkers,
     id: &'a str,
+    /// Wakes the worker's polls when the table changes.
     news: Arc<Notify>,
     is_answered: bool,
 }
@@ -105,6 +113,7 @@ impl HttpWorkers {
     fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
         let mut table = self.table.lock();
         let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        // `intake` decides how many attempts the worker may fetch.
         if worker.intake.open_poll() {
             self.offer(worker);
         }
@@ -118,17 +127,22 @@ impl HttpWorkers {
         let mut table = self.table.lock();
         let HttpWorkerTable { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        // The lists of an outdated poll are ignored, because a newer poll may have overtaken it.
         if worker.recent_exchanges.is_outdated(Instant::now(), poll.abandoning_attempts()) {
             return Ok(worker.polls);
         }
         // Only a poll that names its attempts gets a new number, and so makes the earlier polls outdated.
         worker.polls += u64::from(poll.held.is_some());
         worker.intake.has_parents = !poll.parents.is_empty();
-        // The state machine is told once that the worker allows prefetching.
+        // The state machine is told once that the worker allows prefetching. Only a worker with a session has a `stay`,
+        // its state while it is connected to this node.
         if let Some(stay) = worker.stay.as_mut().filter(|stay| poll.prefetch && !stay.prefetches) {
             stay.prefetches = true;
             self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
         }
+
+        // Update each attempt that the worker has fetched: whether it lends its slot, and whether the worker still has
+        // it.
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
         // An attempt that waits for other tasks is in both lists, so its entry from `parents` replaces the one from
         // `waiting`.
@@ -179,6 +193,7 @@ impl HttpWorkers {
         // next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
             attempts.of_owner_mut(worker.address()).partition(|relayed| relayed.is_unanswered(id, poll));
+        // `is_free_for` is true for a queued attempt that this worker may fetch.
         let queued = others.into_iter().filter(|relayed| relayed.is_free_for(worker));
         let (mut response, mut bytes) = (Vec::new(), 0);
         for relayed in repeated.into_iter().chain(queued).filter(|relayed| !relayed.attempt.cx.is_cancelled()) {
@@ -188,13 +203,15 @@ impl HttpWorkers {
             if response.len() == capacity || is_too_large {
                 break;
             }
+            // The time limit of the attempt runs from here.
             self.begin(relayed, Duration::ZERO);
             relayed.holder = Some(id.to_owned());
             self.step(relayed, HandoutInput::Fetched(poll.key));
             response.push(relayed.attempt.clone());
         }
 
-        // An at-most-once attempt would be lost if the worker abandoned this poll, so such a response is noted.
+        // An at-most-once attempt would be lost if the worker abandoned this poll. `note_answer` briefly delays the
+        // responses to the worker's reports, so that it reads this response first.
         if !abandoning.is_empty() && response.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
             worker.recent_exchanges.note_answer(Instant::now());
         }

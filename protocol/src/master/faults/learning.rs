@@ -1,10 +1,19 @@
-//! The maintenance of faults: the master records the outcomes of attempts, and checks where the affected works are
-//! running. A *work* is a group of similar tasks, a *place* is a worker or a GPU, and a *fault* is the record of a
-//! work's failures at a place. A *site* is a worker with the GPUs of one attempt. The periodic *review* drops old
-//! faults, and the *survey* looks up the sites at which the remaining works run.
+//! Keeps the master's records of failing workers up to date.
 //!
-//! The module `faults` explains why the master keeps these records, and when a place counts as *failing*. This file has
-//! the methods of `Master` that keep them up to date.
+//! Suppose that worker A lacks a program, so every `resize` task fails there immediately, while such tasks succeed
+//! elsewhere. A is always free, and would attract most of these tasks. So the master keeps a *fault*: a record of the
+//! failures of a *work* (a group of similar tasks) at a *place* (a worker or a GPU). Once the place counts as *failing*
+//! for that work, it gets only an occasional task as a probe. The module `faults` has the rules for that verdict.
+//!
+//! This file has the methods of `Master` that maintain the faults:
+//!
+//! * `learn` and `learn_timeout` record how an attempt has ended at its *site*: its worker, with the GPUs that it used.
+//! * `review_faults` runs periodically. It drops old faults, and finds the places that are due for a probe.
+//! * `survey_faults` then looks up the sites at which the works with faults are running.
+//! * `end_blamed_earmarks` frees resources that are reserved for a task at a worker that it must avoid.
+//!
+//! The flag `has_faults_to_note` makes the master check later whether the log must record that a worker has begun or
+//! ceased to fail.
 
 use super::{FAULT_TIMEOUT, key_of};
 use crate::master::candidates::Candidates;
@@ -19,6 +28,7 @@ impl Master {
         let Some((task, grant, _)) = self.live_tasks.granted(task) else { return };
         let site = site_of(task, grant.node);
         match outcome {
+            // An attempt that has run up to a wait or a restart shows that the site works, as a result does.
             Outcome::Done { .. }
             | Outcome::Suspended(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)) => {
                 self.faults.on_done(task, site)
@@ -36,6 +46,7 @@ impl Master {
 
     /// Records a failure if the master has taken this attempt back because it exceeded its time limit.
     pub(in crate::master) fn learn_timeout(&mut self, task: TaskId, fence: Fence, now: ClusterTime) {
+        // `releases` has the attempts that the master has decided to take back, each with the cause.
         if self.releases.get(&(task, fence)) == Some(&ReleaseCause::TimedOut)
             && let Some((task, grant, _)) = self.live_tasks.granted(task)
         {
@@ -48,7 +59,8 @@ impl Master {
         self.has_faults_to_note |= !self.faults.is_empty();
         self.faults.by_work.retain_mut(|(_, faults)| {
             faults.places.retain(|_, fault| {
-                // Drop the finished tasks from the front. It only matters whether any unfinished task is left.
+                // `retries` has the tasks that have failed here and may run again. Drop the finished ones from the
+                // front. It only matters whether any unfinished task is left.
                 while fault.retries.first().is_some_and(|&task| self.live_tasks.item(task).is_none()) {
                     fault.retries.pop_first();
                 }
@@ -56,6 +68,7 @@ impl Master {
                 // is enough to make it count again.
                 !fault.retries.is_empty() || now < fault.lapses_at() + FAULT_TIMEOUT
             });
+            // `unproven` has the places with a failure since the last success of the work. Forget the dropped ones.
             faults.unproven.retain(|place| faults.places.contains_key(place));
             let due = faults.places.iter().filter(|(_, fault)| fault.is_failing(now) && fault.probe_at <= now);
             faults.to_probe = due.map(|(place, _)| place.worker).collect();
@@ -72,6 +85,7 @@ impl Master {
         }
         self.faults.by_work.iter_mut().for_each(|(_, faults)| faults.running.clear());
         for (&worker, state) in self.workers.iter() {
+            // The ledger lists the attempts of the worker.
             for holding in state.ledger.iter() {
                 if let Some(faults) = self.faults.find_mut(|| key_of(&holding.requirements)) {
                     faults.running.insert(Site { worker, gpus: holding.gpus }, holding.task);
@@ -89,6 +103,8 @@ impl Master {
         }
         self.workers.refresh(now);
         let mut candidates = Candidates::new(self.cluster_view(now));
+        // `collected` has the tasks whose reserved resources are all free, each with its worker. `blame` is the rule
+        // that keeps a task away from the places at which its work fails.
         let blamed = self.workers.collected().filter(|&(node, task)| {
             let PlacementRequest { blame, .. } = PlacementRequest::collecting(task.id, &task.requirements, &candidates);
             !blame.may_collect(candidates.examine(node))

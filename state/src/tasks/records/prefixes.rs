@@ -9,8 +9,16 @@
 //! up its team's quota until then. Acknowledged results that could move to the archive have a separate sum, because
 //! they cannot be evicted while they wait for that.
 //!
-//! A record's *weight* is the number of bytes with which it counts. *Results* are the done and cancelled records that
-//! are worth archiving. `sum_of` decides in which sum and lists a record counts, and `PrefixSum::resize` updates them.
+//! A record's *weight* is the number of bytes with which it counts. *Results* are the done and cancelled records of a
+//! prefix that are worth archiving. `sum_of` looks up where a record belongs, and `PrefixSum::resize` updates that:
+//!
+//! | record | counts in | is listed in |
+//! |---|---|---|
+//! | a result that is not acknowledged | `sums` | `results` |
+//! | any other record of a prefix that cannot be evicted | `sums` | |
+//! | an acknowledged result | `acknowledged_sums` | `results`, `acknowledged_results` |
+//! | any other acknowledged record that is done or cancelled | | `acknowledged_results` |
+//! | an acknowledged dead task, or a record that is retained for replay | | `dead` |
 
 use std::sync::Arc;
 
@@ -26,6 +34,7 @@ use crate::types::{ClusterTime, TaskId};
 /// The sums for the prefixes that have a quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PrefixSizes {
+    /// For each prefix, the size of the records that count against its quota.
     sums: PrefixBytes,
     /// The sums of the acknowledged records among `results`. They are not part of `sums`.
     acknowledged_sums: PrefixBytes,
@@ -97,6 +106,7 @@ impl PrefixSizes {
         }
         let (kind, prefixes) = (&record.spec().kind, self.sums.len());
         let index = self.sums.index_of(kind);
+        // An unfinished task has no expiry, and so is in no list.
         let position = record.expires_at().map(|end| (index.unwrap_or(prefixes), end, record.id()));
         let (is_dead, is_acknowledged) = (record.state().stage().is_dead(), self.evictable.contains(&record.id()));
         if record.options.is_retained_for_replay() || (is_dead && is_acknowledged) {

@@ -86,6 +86,7 @@ impl<A: Actor> ErasedActor for Make<A> {
         body: &[u8],
         port: Option<envelope::EncodedReplyPort>,
     ) -> Result<Arc<MessageInFlight>, ActorFailure> {
+        // Decode the message, whose encoded form must have version 0, and send it between two markers.
         let message = envelope::open::<A::Msg>(body, 0, port)?;
         Ok(to.life.hand_over(&to.actor, self.mark(), || to.actor.send_message(message).is_ok()))
     }
@@ -110,6 +111,7 @@ impl ShardedInstance {
         let instance = Self { actor, life: life.clone(), in_flight: None };
         let end = async move {
             task.await;
+            // Settle the outcome of a message in flight. `false` says that ractor may have dropped the mailbox.
             life.close(false);
             // The host waits in `started` even for an instance whose start has failed, so that wait must end here.
             life.started.notify_one();
@@ -144,16 +146,21 @@ impl ShardedInstance {
         message: &Message,
         (timeout, depth): (Option<Duration>, u8),
     ) -> (impl Future<Output = ()> + use<>, Option<InstanceReply>) {
+        // A call gets a ractor reply port, with the timeout if there is one.
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         let (sender, receiver) = message.is_call.then(oneshot::channel).unzip();
         let port = sender.map(|sender| match timeout {
             Some(timeout) => (sender, timeout).into(),
             None => sender.into(),
         });
+
+        // Put the message into the mailbox. One that cannot be decoded has its outcome immediately.
         self.life.set_depth(depth);
         let passed = code.pass(self, &message.body, port);
         let in_flight =
             passed.clone().unwrap_or_else(|why| Arc::new(MessageInFlight::finished(MessageOutcome::Unreadable(why))));
+
+        // Build the two futures. `life.reply` waits for the reply, or returns the reason why there is none.
         let reply = receiver.map(|receiver| {
             let (reply, in_flight) = (self.life.clone().reply(passed.map(drop), receiver), in_flight.clone());
             reply.map(move |reply| outcome_of_call(reply, deadline, &in_flight)).boxed()
@@ -172,6 +179,7 @@ impl ShardedInstance {
 
     /// Stops the instance after the messages that it has sent itself so far.
     pub(super) fn stop(&self, code: &dyn ErasedActor) -> impl Future<Output = ()> + use<> {
+        // The marker resolves once the actor has handled everything that is in its mailbox at this moment.
         let (actor, marker) = (self.actor.clone(), code.mark()(&self.actor));
         async move {
             match marker {

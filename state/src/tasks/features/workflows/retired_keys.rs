@@ -7,7 +7,10 @@
 //! So the state **retires** such a key: it remembers the key's [line](super::child_keys), which is the first task with
 //! that key and its replays, and the next task with the key joins that line. This task gets the old keys for all work
 //! that still stands, and new keys for all work that was undone. The keys differ by their *round*, a counter that grows
-//! each time the work is undone.
+//! each time the work is undone. So the first task of `order-7` charges in round 0, and the next one in round 1.
+//!
+//! `retire_once_key` stores the key with its line and its next round, `renew_keys` gives both to a new task with that
+//! key, and `expire_retired_keys` forgets the key in the end. A line is identified by the id of its first task.
 //!
 //! # Invariants
 //!
@@ -36,6 +39,7 @@ use crate::{Options, PackedOptions, TaskSpec, TaskStage};
 pub(super) struct RetiredKeys {
     pub(super) rows: Table<RetiredKey>,
     expiries: OrdSet<(ClusterTime, ChildKeyHash)>,
+    /// The lines that these keys belong to.
     lines: OrdSet<TaskId>,
 }
 
@@ -92,10 +96,12 @@ impl Tasks {
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
         // Only a task that has steps, or that continues the line of an earlier task, can have work to undo.
         let has_line = root.options.has_steps() || root.options.resumes().is_some();
+        // Cluster versions before 9 retire no keys.
         if !has_line || self.version < Version::V9 {
             return;
         }
-        // `Resumed::of` names the first task of the root's line, and its idempotency key.
+        // `Resumed::of` names the first task of the root's line, and its idempotency key. Without a key, there is
+        // nothing to retire.
         let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
             return;
         };
@@ -105,6 +111,7 @@ impl Tasks {
         if replayed_task(kind, Some(&key)).is_some() || schedule_of(&key).is_some() || is_drawn_key(&key, kind) {
             return;
         }
+
         let stage = root.state().stage();
         // If the root ends without a result, its own steps are undone, so the next task needs a new round. If the
         // root's round stays zero, the key is still retired if other work in the line was undone (`has_rounds`).
@@ -129,6 +136,7 @@ impl Tasks {
             if self.line_has_record(retired.line) {
                 self.workflows.lines.retired.put(key, RetiredKey { until: now + RETIRED_KEY_KEEP, ..retired });
             }
+            // Remove the rounds of the line, too, unless a later task can still join it.
             self.discard_line_if_unused(retired.line);
         }
     }

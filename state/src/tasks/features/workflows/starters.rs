@@ -10,6 +10,11 @@
 //! steps have other idempotency keys than the previous task's steps, and the mail service does not mistake the second
 //! digest for a repetition of the first.
 //!
+//! Read `signal_with_start` first, which handles the request, and then `pass_on_signals`, which handles the end of a
+//! task. Both create tasks with `start`. The lookups in between serve submissions, searches and replays, because a
+//! started task is missing from the ordinary index of idempotency keys. `newest_with_key` finds the newest task of a
+//! key, however it was created, and `key_of_work` returns the key by which a task is found.
+//!
 //! `inbox` holds the signal queues of all tasks. An `Allowance` has the limits that new data must fit into: the
 //! cluster's quota, and the quotas of prefixes (`ceilings`). A `Step` is the context of the command that is being
 //! applied, and is unrelated to the steps of a task.
@@ -109,6 +114,8 @@ impl State {
                 return Ok(existing_task_answer);
             }
             if !stage.is_final() {
+                // The signal adds to work that the cluster has accepted already, so it may use the margin above the
+                // quota, and no pause of the task type applies.
                 let pauses = &Pauses::default();
                 let allowance = self.allowance_for_steps(task, Growth::Accepted, pauses);
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
@@ -137,27 +144,32 @@ impl Tasks {
     pub(in crate::tasks) fn pass_on_signals(&mut self, done: TaskId, step: &mut Step<'_>) {
         let (workflows, starter) = (&self.workflows, self.workflows.starters.get(&done).cloned());
         let needs_next_task = |starter: &Starter| {
+            // If another task of the key is unfinished, no further one may start.
             let has_rival = self.rival_of(done).is_some();
-            // The second condition says that a signal has arrived or was taken since the task was started.
+            // The second condition says that a signal has arrived or was taken since the task was started. Without it,
+            // a task that never takes its signals would be started again forever.
             workflows.inbox.queued(done) > 0 && workflows.inbox.next_number(done) > starter.first_number && !has_rival
         };
         if let Some(starter) = starter.filter(|starter| needs_next_task(starter) && !is_on(Bug::EndDropsSignals)) {
             self.start(starter, Some(done), None, step);
         }
+        // Remove the starter of the done task, and report the task if it is left with signals that it has not received.
         self.workflows.forget_inputs(done);
         self.review_undelivered(done);
     }
 
     /// Returns the *rival* of an ended task: the unfinished task that has its key without being its replay, provided
-    /// that one of the two has a starter.
+    /// that one of the two has a starter. For example, a task has failed, and a later signal has started a new one. The
+    /// failed task cannot be replayed meanwhile, because the key would then have two unfinished tasks.
     pub(in crate::tasks) fn rival_of(&self, ended: TaskId) -> Option<TaskId> {
         let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
         let newest = self.newest_with_key(self.records.get(&ended)?.record().key_of_work()?)?;
+        // `on_from` yields the ended task and its replays.
         let is_rival = self.is_unfinished(newest) && self.lineages.on_from(ended).all(|task| task != newest);
         (is_rival && (starters.contains_key(&ended) || starters.contains_key(&newest))).then_some(newest)
     }
 
-    /// Returns the unfinished task that a signal has started for this key.
+    /// Returns the unfinished task that a signal has started for this key. A submission with the key gets this task.
     pub(in crate::tasks) fn started_with_key(&self, key: &str) -> Option<TaskId> {
         let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
         self.newest_with_key(key).filter(|task| starters.contains_key(task) && self.is_unfinished(*task))
@@ -174,7 +186,8 @@ impl Tasks {
         self.newest_with_key(key).filter(is_own_origin)
     }
 
-    /// Returns the newest task of a dead task's key, if signals have started other tasks for that key since.
+    /// Returns the newest task of a dead task's key, if signals have started other tasks for that key since. A replay
+    /// of the dead task must recognise duplicates of the signals that this later task has received.
     pub(super) fn later_task_of_key(&self, dead: TaskId) -> Option<TaskId> {
         let record = self.records[&dead].record();
         let key = record.key_of_work()?;
@@ -218,9 +231,12 @@ impl Tasks {
         signal: &QueuedSignal,
         allowance: Allowance<'_>,
     ) -> Result<(), Refused> {
+        // The new task gets the queued signals of a done predecessor, and the new signal.
         let moved_signals =
             previous.filter(|task| self.is_done(*task)).map_or(0, |task| self.workflows.inbox.queued(task));
         require((moved_signals as usize) < MAX_QUEUED_SIGNALS, RefusalCode::MANY_SIGNALS, 0)?;
+
+        // Check the task like an ordinary submission, with the room that its starter and the signal leave.
         let task = TaskDefinition { spec: starter.spec_without_key(), ..TaskDefinition::clone(&starter.next) };
         let added_bytes = starter.weight(&TaskId(0)) + signal.size() as u64;
         let room = allowance.quota.left(allowance.taken).checked_sub(added_bytes).ok_or_else(full)?;
