@@ -1,11 +1,12 @@
 //! The table of all members, with indexes so that the engine need not scan it.
 //!
-//! The table is divided into [`PARTS`] by the hashes of the node ids, and keeps a checksum of each part. Two nodes
-//! compare these checksums to find the parts in which their tables differ (see `digest`).
+//! The *engine*, the state machine of gossip, stores here what it knows of each other node. A member is *active* if it
+//! is alive or suspected, and *absent* if it is down or has left. The indexes list the active members, the absent ones
+//! by age, and the *holders*, which are the members that store the replicated log.
 //!
-//! A member is *active* if it is alive or suspected, and *absent* if it is down or has left. A *holder* is a member
-//! that stores the replicated log. *Push-pull* is the exchange in which two nodes send each other the parts that
-//! differ.
+//! Gossip can miss an update, so two nodes compare their tables from time to time. Sending a whole table would be
+//! costly, so it is divided into [`PARTS`] by the hashes of the node ids, with a checksum for each part. The nodes then
+//! send each other only the parts whose checksums differ. That exchange is called *push-pull* (see `digest.rs`).
 //!
 //! # Invariants
 //!
@@ -28,7 +29,7 @@ use crate::member::{LOG_TAG, Member, MemberState, Tags};
 /// The other members, active or absent.
 #[derive(Debug)]
 pub(super) struct MemberTable {
-    /// The members by the hash of their node, so that a part is a range.
+    /// The members by the hash (`mix`) of their node id, so that a part is a range. The hash has no collisions.
     peers: BTreeMap<u64, MemberRecord>,
     /// The active members, in no particular order.
     active: Vec<NodeId>,
@@ -52,7 +53,7 @@ pub(super) struct MemberRecord {
     pub(super) since: Nanos,
     /// Round-trip time of the last direct probe that it answered.
     pub(super) rtt_us: Option<NonZeroU32>,
-    /// Its tags, as the application was told them.
+    /// Its tags, such as its label and its HTTP address, as they were last reported to the rest of the node.
     pub(super) tags: Arc<Tags>,
     /// True if this node has ever listed the member as active.
     pub(super) was_active: bool,
@@ -82,7 +83,7 @@ impl MemberTable {
         }
     }
 
-    /// Adds or replaces a member.
+    /// Adds or replaces a member. `tags_version` is the version of its tags, which is a part of its checksum.
     pub(super) fn insert(&mut self, mut peer: MemberRecord, tags_version: u64) {
         let node = peer.id.node;
         self.remove(node);
@@ -108,6 +109,7 @@ impl MemberTable {
         } else {
             self.sums[part_of(node)] ^= peer.sum;
             self.active.swap_remove(usize::from(peer.active_index));
+            // `swap_remove` has moved the last active member into the gap.
             if let Some(moved) = self.active.get(usize::from(peer.active_index)) {
                 self.peers.get_mut(&mix(moved.0)).expect("an active member is listed").active_index = peer.active_index;
             }
@@ -179,7 +181,7 @@ impl MemberRecord {
         Member { node, incarnation, addr, link, state: self.state, since: self.since, tags: self.tags.clone(), rtt }
     }
 
-    /// Returns the member as a row of foca's table.
+    /// Returns the member as a row of the table of foca, the library that implements SWIM.
     pub(super) fn row(&self) -> foca::Member<Identity> {
         let state = match self.state {
             MemberState::Alive => State::Alive,

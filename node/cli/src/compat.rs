@@ -27,11 +27,13 @@ use sdk::tasks::attached;
 pub(crate) struct KnownFields {
     /// True for the fields for home directories, preferred directories and background processes; see [`knows_places`].
     pub(crate) places: bool,
+    /// True for the field that keeps only the last lines of stdout in the result.
     pub(crate) short_result: bool,
+    /// True for the field that makes the node keep a log of each output stream.
     pub(crate) split_log: bool,
-    /// True for `real_folder`, `needs_paths`, `targets`, `send` and `return`.
+    /// True for the fields about files and paths: `real_folder`, `needs_paths`, `targets`, `send` and `return`.
     pub(crate) paths: bool,
-    /// True for `send_names`, and for archives that replace a name.
+    /// True for the field that names each upload, and for an upload that wholly replaces an earlier one of its name.
     pub(crate) send_names: bool,
 }
 
@@ -39,6 +41,7 @@ impl KnownFields {
     pub(crate) async fn of(cluster: &Cluster) -> Result<Self, Diagnostic> {
         let version = cluster.fetch(status::STATUS.at(())).await?.version;
         Ok(Self {
+            // Only these fields are assumed to be known if the node reports no version.
             places: version.is_none_or(|version| version >= Version::V5.0),
             short_result: version.is_some_and(|version| version >= Version::V8.0),
             split_log: version.is_some_and(|version| version >= Version::V9.0),

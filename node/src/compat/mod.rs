@@ -2,8 +2,11 @@
 //! work that a node does in place of a cluster that lacks the feature.
 //!
 //! During an upgrade, a new node runs in a cluster that still has an old version. The rest of this crate asks by the
-//! name of a feature, so the version numbers stay in this file. `has_reached` is true only if the cluster has certainly
-//! reached a version. `speaks` also relies on the builds of the nodes, if they are too old to report the version.
+//! name of a feature, so the version numbers stay in this file.
+//!
+//! The client offers two checks. `has_reached` is true only if the cluster has certainly reached a version. `speaks` is
+//! true if the cluster understands the requests of a version. The two differ if the nodes are too old to report the
+//! cluster version, because `speaks` then judges by their builds.
 
 pub(crate) mod schedule_ticker;
 
@@ -30,7 +33,7 @@ pub(crate) async fn worker_gets_session(client: &Client, has_labels: bool) -> Re
     client.speaks(Version::V4).await
 }
 
-/// Returns true if the cluster records the defaults of workers.
+/// Returns true if the cluster records the default task options that workers declare.
 pub(crate) async fn has_defaults(client: &Client) -> Result<bool, Error> {
     client.has_reached(Version::V8).await
 }
@@ -74,6 +77,7 @@ pub(crate) async fn ignores_idempotency_keys(client: &Client) -> Result<bool, Er
     if has_idempotent_writes(client).await? {
         return Ok(false);
     }
+    // The key is honoured only in such a new cluster: it has the first version, and all its builds support version 11.
     Ok(client.seen_version() != Some(Version::FIRST) || !client.builds_speak(Version::V11).await?)
 }
 

@@ -313,6 +313,8 @@ impl Replica {
             now,
         );
         let settings = consensus::Config { node: config.node, profile: config.profile, seed: config.seed };
+
+        // The state begins with the genesis, unless a snapshot replaces it. The first step reports a bad snapshot.
         let mut state = State::default();
         if let Some(genesis) = founding.genesis() {
             state.found(&genesis.voters, genesis.target);
@@ -327,6 +329,7 @@ impl Replica {
         if state.version() > config.speaks {
             unreadable = Some(upgrade::too_old(state.version(), config.speaks));
         }
+
         let (change_history, monitor) = (ChangeHistory::from(state.revision()), Monitor::new(state.revision()));
         let event_history = EventHistory::new(durable.snapshot.as_ref().map(|snapshot| snapshot.meta.last.index));
         Self {
@@ -401,9 +404,11 @@ impl Replica {
         self.early_grants.expire(now);
         match input {
             Input::Tick => self.tick(now, effects),
+            // Further entries are dropped while too many wait to be applied. They count as lost messages.
             Input::Consensus { message, .. } if self.is_too_far_behind(&message) => {}
             Input::Consensus { from, message } => {
-                // Before bootstrap is complete, a message may come from another cluster with the same name.
+                // The monitor checks that an epoch has only one leader. Before bootstrap is complete, it is not told,
+                // because a message may come from another cluster with the same name.
                 if self.founding.genesis().is_some() {
                     self.monitor.hear(from, &message, effects);
                 }
@@ -412,6 +417,7 @@ impl Replica {
                 // The commit index that a leader has sent is the goal of `catch_up`.
                 self.note_goal(from, leader_commit);
             }
+            // `Leads` and `Removed` are a master's announcements. They only share the message type of the bootstrap.
             Input::Founding { from, message: founding::Message::Leads { epoch } } => {
                 if self.founding.genesis().is_some() {
                     self.monitor.lead(epoch, from, effects);
@@ -422,6 +428,7 @@ impl Replica {
             Input::Founding { from, message } => {
                 self.step_founding(now, effects, |founding, out| founding.message(now, from, message, out));
             }
+            // The node at the position `place` of the join list has become known.
             Input::Resolved { place, node } => {
                 let leads = self.consensus.role() == Role::Leader;
                 self.step_founding(now, effects, |founding, out| {
@@ -434,6 +441,7 @@ impl Replica {
             Input::ImageDone(done) => self.on_image_done(now, done, effects),
             Input::Applied(applied) => self.on_applied(now, applied, effects),
             Input::ClusterExists => self.founding.cluster_exists(),
+            // An operator has ordered the bootstrap without these positions of the join list.
             Input::FoundWithout { places } => {
                 let leads = self.consensus.role() == Role::Leader;
                 self.step_founding(now, effects, |founding, out| {
@@ -445,13 +453,16 @@ impl Replica {
             Input::Response(response) => self.on_response(response, effects),
             Input::Propose { epoch, commands } => self.on_propose(epoch, commands, effects),
             Input::Renew { epoch, renewals } => self.renew_for_master(epoch, renewals),
+            // The voters and learners change to `target`.
             Input::Configure { epoch, target } => {
                 let context = self.context();
                 self.step_consensus(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
             }
             Input::Transfer { to } => self.on_transfer(now, to, effects),
             Input::Leave => self.consensus.leave(),
+            // The master has stopped, so a leadership transfer can continue.
             Input::Surrendered { epoch } => self.step_consensus(now, consensus::Input::Surrendered { epoch }, effects),
+            // The master's grants for tasks whose submissions are still in the batch, so that both share one entry.
             Input::Placed { epoch, commands } => {
                 self.early_grants.on_answer();
                 self.on_propose(epoch, commands, effects);
@@ -482,25 +493,33 @@ impl Replica {
                 self.step_consensus(now, consensus::Input::Suspected { node }, effects);
             }
         }
-        // Any input can make further work due, so each step ends with these checks. Among them, `note_crowd` adapts the
-        // client's retry delays to the size of the cluster, `install` installs a received snapshot, `propose_ticks`
-        // proposes the due ticks of schedules, `save` writes a snapshot, and `freeze` copies the state for clients that
-        // read all of it.
+
+        // Any input can make further work due, so each step ends with these checks. First, adapt the client's retry
+        // delays to the size of the cluster, and install a snapshot that has been received.
         self.note_crowd(effects);
         self.install(now, effects);
+
+        // Collect the commands for due schedules and for the archive, and propose the batch if it is ready.
         self.propose_ticks(now);
         self.advance_archiving(now, effects);
         self.propose_batch(now, effects);
+
+        // Confirm the session renewals that a quorum backs, and refuse waiting queries if this node's state is too old.
         self.confirm_renewals(effects);
         self.end_stale_waits(now, effects);
+
         // While something on this node waits for changes, the node asks the leader to report each commit immediately.
         let tree_wants_commits = self.tree_changes.as_ref().is_some_and(|tree_changes| tree_changes.is_eager);
         let wants_commits = self.blocking_queries.wants_commits() || tree_wants_commits || now < self.hosting_until;
         self.consensus.want_commits(wants_commits);
+
+        // Report changes of this node's role in the log and of the cluster version, and answer roster queries.
         self.publish_part(effects);
         self.check_catch_up();
         self.end_roll_calls(now, effects);
         self.store_version(effects);
+
+        // Write a snapshot if one is due, copy the state for clients that read all of it, and deliver cluster events.
         self.save(now, effects);
         self.freeze(now, effects);
         self.tell_events(effects);
@@ -698,6 +717,7 @@ impl Replica {
                     Some(UnconfirmedRead { waiter, query }) => self.answer(waiter, &query, effects),
                     None => {}
                 },
+                // The entry has its index, so its clients move from `proposed` to `placed`.
                 consensus::Effect::Accepted { context, id } => {
                     if let Some(Proposed { mut waiters, .. }) = self.proposed.remove(&context) {
                         if is_on(Bug::AnswersEarly) {
@@ -715,6 +735,7 @@ impl Replica {
                 consensus::Effect::Authority(Some(_))
                     if self.consensus.is_applying_paused() && self.consensus.lease_until(self.now).is_none() => {}
                 consensus::Effect::Authority(authority) => effects.publish.push(Event::Authority(authority)),
+                // A leadership transfer begins, for which the master must stop.
                 consensus::Effect::Surrender { epoch, transfer_target, why } => {
                     let line = format!("this node transfers leadership to {transfer_target}: {why}");
                     match why {
@@ -734,6 +755,7 @@ impl Replica {
 
     fn on_role(&mut self, role: Role, epoch: Epoch, leader: Option<NodeId>, effects: &mut Effects) {
         effects.publish.push(Event::Role { role, epoch, leader });
+        // End the master if this node no longer leads the epoch in which that master works.
         if self.mastering.is_some_and(|mastered| role != Role::Leader || mastered != epoch) {
             let epoch = self.mastering.take().expect("checked above");
             self.early_grants.clear();
@@ -750,6 +772,7 @@ impl Replica {
         if leader != self.leader {
             self.observe_lost_master(leader);
             self.leader = leader;
+            // Stop waiting for requests that were forwarded to a former leader.
             self.abandon_forwarded(|forwarded| Some(forwarded.to) != leader, effects);
         }
     }

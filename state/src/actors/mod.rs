@@ -15,9 +15,11 @@
 //! A singleton has no stored state, so a message cannot run again. Its host takes messages out of the mailbox first,
 //! and passes them on afterwards.
 //!
-//! This file has the entry point, `change_actors`, with stage 1 and the quota checks. A message in a mailbox is a
-//! `Letter`, and its idempotency key is called `once`. A *dead letter* is a failed message that is kept for a retry. A
-//! `Step` is the context of the command that is being applied, whereas the `steps` of an action measure its size.
+//! This file has the entry point, `change_actors`, which passes each action to its handler. `send` implements stage 1,
+//! and the functions after it check the quota. Stage 3 is `judge_report`, in a submodule.
+//!
+//! A message in a mailbox is a `Letter`, and its idempotency key is called `once`. A *dead letter* is a failed message
+//! that is kept for a retry. The functions named `room` return the bytes that may still be added.
 //!
 //! # Invariants
 //!
@@ -72,8 +74,9 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         kind.check()?;
-        check_count(action.steps(), MAX_ACTOR_STEPS, "messages and effects in one request")?;
+        check_count(action.item_count(), MAX_ACTOR_STEPS, "messages and effects in one request")?;
         let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
+        // A `Step` is the context of the command that is being applied. It collects the changes for the master.
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match action {
             // `received` lists earlier calls whose replies the caller has got, so that these can be deleted.
@@ -81,6 +84,7 @@ impl State {
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
                 self.send(&actor(key), messages, changes).map(|sent| Answer::Actors(ActorAnswer::Sent(sent)))
             }
+            // A host reports its turns. The answer says for each report whether it was accepted.
             ActorAction::Report { session, reports } => {
                 let acceptances = reports.iter().map(|report| self.judge_report((kind, *session), report, changes));
                 Ok(Answer::Actors(ActorAnswer::Judged(acceptances.collect())))
@@ -95,14 +99,16 @@ impl State {
             ActorAction::SendEach { messages, received } => {
                 check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
-                // These refusals are a part of a successful answer, so `State::refusal` does not complete them. The
-                // answer is stored, and names the default quota before version 11.
+                // Each message has its own result. A refusal for lack of space names the default quota, and `named_in`
+                // corrects that, as `State::refusal` does for a whole operation. The answer is stored in the state, so
+                // it must keep naming the default quota before cluster version 11.
                 let quota = if self.version >= Version::V11 { self.quota } else { Quota::default() };
                 let sent = messages.iter().map(|(key, it)| {
                     self.send(&actor(key), std::slice::from_ref(it), changes).map_err(|why| quota.named_in(why))
                 });
                 Ok(Answer::Actors(ActorAnswer::SentEach(sent.collect())))
             }
+            // A host reports that a singleton has not started or a sharded actor is stuck, or withdraws that report.
             ActorAction::NoteStart { failure } => self.note_start(kind, failure.as_deref()).map(|()| Answer::Ok),
         }
     }
@@ -119,6 +125,8 @@ impl State {
         check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
         messages.iter().try_for_each(check_message)?;
         messages.iter().try_for_each(|message| self.actors.check_method(actor, message))?;
+
+        // Only new messages need a host, and space in the mailbox and in the quota. Duplicates do not.
         let fresh: Vec<_> = messages.iter().filter(|message| self.actors.earlier(actor, message).is_none()).collect();
         if !fresh.is_empty() {
             // An actor type has hosts if it has a set of shards. A singleton that fails to start still accepts
@@ -138,6 +146,7 @@ impl State {
             turns::check_room(bytes, room.bytes).map_err(|why| room.explain(why))?;
             self.check_room_for_messages(bytes)?;
         }
+
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let ids = messages.iter().map(|message| match self.actors.earlier(actor, message) {
             Some(earlier) => earlier,
@@ -149,6 +158,7 @@ impl State {
     /// Refuses new messages of this size if messages and replies would then take more than half of the space that all
     /// other data leaves free. So callers alone cannot fill the cluster.
     fn check_room_for_messages(&self, bytes: u64) -> Result<(), Refused> {
+        // `taken` is the size of all mailboxes and replies.
         let (taken, room) = (self.actors.transient_bytes(), self.room_beside_tasks());
         // `room` is the space that is still free, so messages share `taken + room`. The condition is a rearrangement of
         // `taken + bytes <= (taken + room) / 2`.
@@ -237,7 +247,7 @@ impl Actors {
 
 impl ActorAction {
     /// Returns the size of the action for the limit per request: its number of turns, effects or message ids.
-    fn steps(&self) -> usize {
+    fn item_count(&self) -> usize {
         match self {
             Self::Send { received: ids, .. } | Self::RetryDead(ids) | Self::RemoveDead(ids) => ids.len(),
             Self::Report { reports, .. } => reports.iter().map(HostReport::steps).sum(),

@@ -1,13 +1,16 @@
 //! Replays and retries in a cluster before version 9. The client builds each replay, and submits it.
 //!
 //! Suppose that t2 depended on t1 and died because t1 failed. If both are replayed, the replay of t2 must wait for the
-//! replay of t1, so that replay must be submitted first. A task, its replay, the replay of that replay and so on form a
-//! *line*.
+//! replay of t1. It needs the id of that replay, so that replay must be submitted first.
+//!
+//! A task, its replay, the replay of that replay and so on form a *chain*. `older` and `newer` follow a chain by one
+//! task in each direction. `submit` sorts the dead tasks, and passes each to `Replays::add`. That builds the replay,
+//! and replaces each dependency with the last task of that dependency's chain.
 //!
 //! # Invariants
 //!
-//! * A task waits only for older tasks, and its replay for their replays. So each replay gets the ids that it needs if
-//!   the line of replays that began first is continued first.
+//! * A task can depend only on older tasks, and its replay depends on their replays. So a chain depends only on chains
+//!   that began earlier, and each replay gets the ids that it needs if these chains are continued first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,17 +37,19 @@ pub(crate) async fn adapted(client: &Client, mut retry: JobRetry) -> Result<JobR
     Ok(retry)
 }
 
-/// Submits the replays of dead tasks, and returns the result for each.
+/// Submits the replays of the dead tasks that `known` describes, and returns the result for each.
 pub(crate) async fn submit(
     client: &Client,
     known: &[TaskDetails],
     settings: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
-    let tasks = oldest_lines_first(client, known).await?;
+    let tasks = oldest_chains_first(client, known).await?;
     let mut replays = Replays { client, settings, unsubmitted: Vec::new(), done: BTreeMap::new() };
+    // Each round reads the inputs of as many tasks as fit into one response, and leaves a result in `done` for each.
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
         for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
+            // `dead` returns an error unless the task can be replayed.
             replays.add(dead(task, known)?).await?;
         }
         replays.submit().await?;
@@ -52,11 +57,11 @@ pub(crate) async fn submit(
     Ok(replays.done)
 }
 
-/// Returns each task once, in the order in which their lines of replays began.
-async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Vec<TaskId>, Error> {
+/// Returns each task once, in the order in which their chains of replays began.
+async fn oldest_chains_first(client: &Client, known: &[TaskDetails]) -> Result<Vec<TaskId>, Error> {
     let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
-    let line_starts = line_ends(client, &origins, older).await?;
-    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| line_starts[&origin].task);
+    let chain_starts = chain_ends(client, &origins, older).await?;
+    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| chain_starts[&origin].task);
     let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect_tree();
     Ok(order.into_iter().map(|(_, task)| task).collect())
 }
@@ -65,8 +70,8 @@ async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Ve
 struct Replays<'a> {
     client: &'a Client,
     settings: &'a ReplaySettings,
-    /// The replays that are not submitted yet. Each entry has the dead task, a dependency that its replay lacks, if
-    /// any, and the replay.
+    /// The replays that are not submitted yet. Each entry has the dead task, a dependency without a result that
+    /// its replay will not wait for, if any, and the replay.
     unsubmitted: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
     /// The result for each dead task that was replayed or left out.
     done: BTreeMap<TaskId, Replayed>,
@@ -86,29 +91,32 @@ impl Replays<'_> {
             self.done.insert(dead.task, why);
             return Ok(());
         }
+
         let mut replay = dead.definition.into_replay(dead.task);
         replay.options.from_step.clone_from(&self.settings.from_step);
         self.settings.changes.apply_to(&mut replay);
-        let mut lacks = None;
+
+        let mut dropped_dependency = None;
         // `unmet` has the dependencies that the task still waited for when it died. With `any_end`, a dependency may
         // end in any state, even without a result.
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
-            let (after, lacking) = self.successors(&after).await?;
+            let (after, without_result) = self.successors(&after).await?;
             // Decides if a dependency without a result prevents the replay. It never does for a task that the user has
             // named. For a task from a list, it does only if this call has already dealt with that dependency.
+            // For a task that was found by a search, it always does.
             let is_obstacle = |need: &TaskId| match choice {
                 ReplayChoice::Named => false,
                 ReplayChoice::Listed => self.done.contains_key(need),
                 _ => true,
             };
-            lacks = lacking.first().copied().filter(|_| !any_end);
-            if let Some(need) = lacking.into_iter().find(|need| !any_end && is_obstacle(need)) {
+            dropped_dependency = without_result.first().copied().filter(|_| !any_end);
+            if let Some(need) = without_result.into_iter().find(|need| !any_end && is_obstacle(need)) {
                 self.done.insert(dead.task, Replayed::Needs(need));
                 return Ok(());
             }
             (replay.plan.after, replay.plan.any_end) = (after, any_end);
         }
-        self.unsubmitted.push(((dead.task, lacks), replay));
+        self.unsubmitted.push(((dead.task, dropped_dependency), replay));
         Ok(())
     }
 
@@ -116,13 +124,13 @@ impl Replays<'_> {
     ///
     /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
     async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
-        let mut latest_replays = line_ends(self.client, tasks, newer).await?;
-        // A line may end in a task whose replay is not submitted yet. That replay needs an id before it can be awaited.
+        let mut latest_replays = chain_ends(self.client, tasks, newer).await?;
+        // A chain may end in a task whose replay is not submitted yet. That replay needs an id to be awaited.
         if latest_replays.values().any(|last| self.unsubmitted.iter().any(|((task, _), _)| *task == last.task)) {
             self.submit().await?;
-            latest_replays = line_ends(self.client, tasks, newer).await?;
+            latest_replays = chain_ends(self.client, tasks, newer).await?;
         }
-        let (mut after, mut lacking) = (BTreeSet::new(), Vec::new());
+        let (mut after, mut without_result) = (BTreeSet::new(), Vec::new());
         for (need, last) in latest_replays {
             match last.stage {
                 Some(TaskStage::Done) => {}
@@ -130,10 +138,10 @@ impl Replays<'_> {
                 Some(stage) if !stage.is_final() || (last.task != need && stage.is_dead()) => {
                     after.insert(last.task);
                 }
-                _ => lacking.push(last.task),
+                _ => without_result.push(last.task),
             }
         }
-        Ok((after, lacking))
+        Ok((after, without_result))
     }
 
     async fn submit(&mut self) -> Result<(), Error> {
@@ -141,36 +149,37 @@ impl Replays<'_> {
         if !tasks.is_empty() {
             let submitted = self.client.record(tasks).await?;
             self.done.extend(
-                dead.into_iter().zip(submitted).map(|((task, lacks), replay)| (task, Replayed::new(replay, lacks))),
+                dead.into_iter().zip(submitted).map(|((task, dropped), replay)| (task, Replayed::new(replay, dropped))),
             );
         }
         Ok(())
     }
 }
 
-/// The first or the last task of a line of replays.
-struct LineEnd {
+/// The first or the last task of a chain of replays.
+struct ChainEnd {
     task: TaskId,
     /// `None` if its record has expired, or if the client may not see it.
     stage: Option<TaskStage>,
 }
 
-/// Returns the end of the line of each task: its first task if `next` is `older`, and its last one if `next` is
-/// `newer`. Each request advances all lines by one task.
-async fn line_ends(
+/// Returns the end of the chain of each task: its first task if `next` is `older`, and its last one if `next` is
+/// `newer`. Each request advances all chains by one task.
+async fn chain_ends(
     client: &Client,
     tasks: &[TaskId],
     next: fn(&TaskDetails) -> Option<TaskId>,
-) -> Result<BTreeMap<TaskId, LineEnd>, Error> {
+) -> Result<BTreeMap<TaskId, ChainEnd>, Error> {
     let mut ends = BTreeMap::new();
-    let mut lines: Vec<(TaskId, TaskId)> = tasks.iter().map(|&task| (task, task)).collect();
-    while !lines.is_empty() {
-        let tasks: Vec<TaskId> = lines.iter().map(|&(_, task)| task).collect();
-        for ((start, task), known) in std::mem::take(&mut lines).into_iter().zip(describe_own(client, &tasks).await?) {
+    // The chains that are still being followed, each as the given task and the task that was reached from it.
+    let mut chains: Vec<(TaskId, TaskId)> = tasks.iter().map(|&task| (task, task)).collect();
+    while !chains.is_empty() {
+        let tasks: Vec<TaskId> = chains.iter().map(|&(_, task)| task).collect();
+        for ((start, task), known) in std::mem::take(&mut chains).into_iter().zip(describe_own(client, &tasks).await?) {
             if let Some(next) = known.as_ref().and_then(next) {
-                lines.push((start, next));
+                chains.push((start, next));
             } else {
-                ends.insert(start, LineEnd { task, stage: known.map(|known| known.stage) });
+                ends.insert(start, ChainEnd { task, stage: known.map(|known| known.stage) });
             }
         }
     }

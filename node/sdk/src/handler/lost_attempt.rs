@@ -79,25 +79,27 @@ impl LostAttempt {
     /// none, or if it was suspended.
     fn before(current: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
         let earlier = || history.iter().rev().filter(|line| (1..current).contains(&line.attempt));
-        // Finds the newest line that either ends an attempt or is an *open grant*: the assignment of an attempt that
-        // has no other line, and so was suspended. For an open grant, `recorded_end` returns `None` below, and so does
-        // this function.
+
+        // Find the newest line about an attempt that may have begun. Either the line records the attempt's end, or it
+        // is an *open grant*: the assignment of an attempt that has no other line, and so was suspended.
         let Some(last) = earlier().find(|line| recorded_end(line).is_some() || line.is_open_grant(history)) else {
             // The history has no such attempt. That proves nothing if its oldest lines have been removed.
             let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
             return (!is_complete).then(|| Self::unknown(current - 1, has_steps));
         };
+        // An open grant has no recorded end, so `?` returns `None` for a suspended attempt.
         let (number, end) = (last.attempt, recorded_end(last)?);
         let node = history.iter().find_map(|line| match line.what {
             HistoryEvent::Assigned(node) if line.attempt == number => Some(node),
             _ => None,
         });
+
+        // Count the earlier attempts that have neither failed nor been lost. A task may pause before it has stored a
+        // step, so an open grant also shows that there were suspensions.
         let older_lines = earlier().filter(|line| line.attempt < number);
-        // Counts the earlier attempts that have not failed or been lost. If attempts may have been suspended, these are
-        // all attempts without a recorded end, because a suspension writes no history line. A task may pause before it
-        // has stored a step, so an open grant also indicates suspensions. Otherwise only the attempts that were handed
-        // back count.
-        let skipped = if has_steps || earlier().any(|line| line.is_open_grant(history)) {
+        let may_have_been_suspended = has_steps || earlier().any(|line| line.is_open_grant(history));
+        let skipped = if may_have_been_suspended {
+            // A suspension writes no line, so count all attempts without a recorded end.
             (number - 1).saturating_sub(older_lines.filter_map(recorded_end).count() as u32)
         } else {
             older_lines.filter(|line| line.what == HistoryEvent::Released(ReleaseCause::HandedBack)).count() as u32

@@ -23,7 +23,7 @@ use crate::types::Nanos;
 pub(in crate::replica) struct RollCall {
     waiter: WaitingRequest,
     view: RosterView,
-    /// The time at which the query arrived.
+    /// The time at which the query arrived. A node is present if it has answered a message that was sent after it.
     since: Nanos,
 }
 
@@ -52,6 +52,7 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let view = RosterView { roster: self.state.roster().clone(), ..RosterView::default() };
+        // Treat the query as if it had already waited for the whole timeout, so that recent answers count.
         let since = Nanos(now.0.saturating_sub((self.profile.election_timeout / 2).as_nanos() as u64));
         self.end_roll_call(now, RollCall { waiter, view, since }, effects);
     }
@@ -62,6 +63,8 @@ impl Replica {
             return;
         }
         let timeout = self.profile.election_timeout / 2;
+        // `acked` is the time at which the leader sent the last message that a follower has answered. If even the
+        // earliest of these times is after a query's arrival, all nodes were heard.
         let oldest_answer = self.consensus.followers(now).map(|follower| follower.acked).min();
         let is_over =
             |call: &mut RollCall| now >= call.since + timeout || oldest_answer.is_none_or(|acked| acked > call.since);
@@ -73,6 +76,7 @@ impl Replica {
         // `preferred` lists the nodes that an operator has promoted. Another node may have replaced such a node since,
         // and inherits its promotion. So the list shows the id of that successor, which may be the node that asks.
         view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
+        // List the voters, learners and candidates with their presence, and what the next change of voters waits for.
         (view.seats, view.waits_for) = self.known_nodes.seats(
             now,
             since,

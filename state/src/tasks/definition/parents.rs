@@ -6,7 +6,10 @@
 //!
 //! A parent that waits *lends* its slot and its CPUs, which means that other tasks may use them meanwhile. It keeps its
 //! other resources, such as memory and GPUs. A worker describes these conditions to the master in its *offer*
-//! (`WorkerOffer`), which lists the work that it accepts.
+//! (`WorkerOffer`), which lists the work that it accepts. `Nesting` is the part of the offer for depths, and
+//! `KeeperRoom` is the part for the parents that keep such resources.
+//!
+//! `Tasks::inherit_depth`, at the end of the file, gives a new task its depth.
 //!
 //! # Invariants
 //!
@@ -48,8 +51,9 @@ pub struct Nesting {
     pub min_depth: Depth,
 }
 
-/// The capacity of a worker for resource holders, which are tasks that would keep resources while they wait for other
-/// tasks (M14). The stored name calls them `keepers`.
+/// The capacity of a worker for resource holders, which are tasks that would keep resources, such as a GPU, while they
+/// wait for other tasks (M14). The master needs it so that waiting parents do not take all the resources that their
+/// children need. The stored name calls them `keepers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeeperRoom {
     /// The greatest depth of a resource holder that waits for tasks.
@@ -148,6 +152,9 @@ impl Tasks {
     /// Ancestors that have finished count only up to a limit. Otherwise a chain in which each task submits its
     /// successor would use up all depths. A task whose kind recurs among its nearest ancestors is probably in such a
     /// chain. It has a lower limit, which leaves depths for the tasks that it waits for.
+    ///
+    /// For example, suppose that a task `poll` submits the next `poll` and finishes. The depth then stops growing at 9:
+    /// `ENDED_RECURRING_MAX` for all finished ancestors, plus one for the parent, which is still running.
     fn depth_below(&self, Parent { task, fence }: Parent, kind: &str) -> Option<Depth> {
         let record = self.records.get(&task)?.record();
         // The fencing token must belong to the live attempt, or to an earlier one whose end the record still has.
@@ -156,6 +163,8 @@ impl Tasks {
         if depth.0 <= ENDED_RECURRING_MAX {
             return Some(depth);
         }
+
+        // The task is deep enough for the limits to matter. Walk up its ancestors, beginning with the parent.
         let ancestors = std::iter::successors(self.records.get(&task), |stored| {
             let parent = stored.record().options.parent()?;
             self.records.get(&parent.task)

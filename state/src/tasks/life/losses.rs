@@ -1,8 +1,8 @@
 //! The rule for attempts that are lost with their workers (D47 in `docs/internals/rules.md`).
 //!
-//! The first losses of a task do not count against it, because workers fail for many reasons. Each further loss counts
-//! as a failure and uses a retry, because the task may be the cause. The crash of an external worker's process does
-//! less harm than the loss of a machine, so more of these losses are free.
+//! The first two losses of a task are *free*: they do not count against it, because workers fail for many reasons. Each
+//! further loss counts as a failure and uses a retry, because the task may be the cause. The crash of an external
+//! worker's process does less harm than the loss of a machine, so such a loss is free in the first nine attempts.
 //!
 //! The state applies the rule when a machine dies. When an external worker is lost, its node applies the rule and
 //! reports a failure, because only a reported failure can carry the reason.
@@ -44,7 +44,8 @@ impl AttemptLoss {
 }
 
 impl Tasks {
-    /// Excuses a lost attempt: stops counting it as a worker death, and gives back the retry that it has used.
+    /// Excuses the lost attempt with this fencing token: stops counting it as a worker death, and gives back the retry
+    /// that it has used.
     pub(crate) fn excuse(&mut self, id: TaskId, fence: Fence, step: &mut Step<'_>) {
         let Some(record) = self.records.read(id).filter(|it| !it.state().is_final() && it.deaths > 0) else { return };
         // The line of the task's history that blames this attempt's loss on the death of its worker.
@@ -55,12 +56,15 @@ impl Tasks {
             return;
         }
         self.records.edit(id, |record| {
+            // Only a loss that counted as a failure has used a retry.
             if !(AttemptLoss::Machine { deaths: record.deaths }).is_free() {
                 record.failures = record.failures.saturating_sub(1);
             }
             record.deaths -= 1;
+            // The history then says that the attempt was lost without the task being to blame.
             record.correct_line(line, HistoryEvent::Released(ReleaseCause::NotHeld));
         });
+        // Tell the master the corrected counts.
         let task = self.records[&id].record().for_master(&self.runners);
         step.changes.push(ClusterChange::Excused(Box::new(task)));
     }
@@ -68,6 +72,7 @@ impl Tasks {
 
 /// Returns true if a task fails after this many worker deaths, whatever retries it has left.
 pub(super) fn is_poisonous(deaths: u32, version: Version) -> bool {
+    // Before cluster version 9, the task fails at the first death that is not free.
     deaths >= if version < Version::V9 { MAX_DEATHS } else { POISON_DEATHS }
 }
 

@@ -1,4 +1,10 @@
-"""The context variables with which each attempt begins, in whichever thread it runs."""
+"""The context variables with which each attempt begins, in whichever thread it runs.
+
+Suppose that a worker's start hook, a user's function that runs before the first task, sets a ``ContextVar`` or pushes a
+Flask application context. Every attempt should see that, but must not share its changes with other attempts. So the
+worker keeps what its hooks have set (``await_hook``), and gives each attempt a copy (``copy_for_attempt``). Flask's
+context is one mutable object, so an attempt also needs its own (``own_flask_context``).
+"""
 
 from __future__ import annotations
 

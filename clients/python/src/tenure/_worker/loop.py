@@ -3,6 +3,9 @@
 Suppose that a task function calls ``os.fork``. The child process has a copy of the loop, with the functions of all
 other attempts, and must not run them a second time. So the child exits when the code that has forked returns to the
 loop or to its pool of threads. ``ending_children`` does that: it ends a forked child that leaves its block.
+
+``LoopThread`` runs the loop. ``_ForkGuard`` applies that rule to each asyncio task, and ``_Pool`` to each call in a
+thread. ``process()`` identifies the current process, so its value differs in a forked child.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ async def _await_other_tasks() -> None:
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-    """Create an asyncio task that is guarded against forks, and add it to the work of the calling attempt."""
+    """Create an asyncio task that is guarded against forks, and record it as belonging to the calling attempt."""
     task = asyncio.Task(_ForkGuard(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
     if attempt := running():
         Work.of(attempt).add(task)
@@ -91,12 +94,15 @@ class _ForkGuard(Coroutine[Any, Any, Any]):
         return getattr(self._coroutine, name)  # Debuggers and libraries inspect the coroutine of a task.
 
     def _step(self, resume: Callable[..., Any], *args: Any) -> Any:
+        """Run the coroutine until it waits or returns. A process that it forks meanwhile never reaches the loop."""
         if process() != self._process:
             os._exit(0)  # A callback has forked, and has returned.
         with ending_children():
             try:
                 awaited = resume(*args)
             except StopIteration as end:
+                # The coroutine has returned. The exception is raised again only outside the block, where a forked
+                # child has already exited with 0. Inside the block, it would count as an error of the child.
                 result = end.value
             else:
                 if process() != self._process:

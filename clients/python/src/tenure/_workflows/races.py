@@ -1,27 +1,30 @@
-"""The races that an ``async`` function has decided. They keep their winners (W28 in ``docs/internals/rules.md``).
+"""Makes each race in an ``async`` workflow keep its winner in later attempts (W28 in ``docs/internals/rules.md``).
 
-Suppose that the step ``quote`` beats the sleep ``limit``, and the function cancels that sleep. It elapses in the
-cluster all the same. If a deployment then adds a step in front of ``quote``, the stored outcome of ``limit`` is
-available first, and the race would get another winner. So the attempt stores the names of the *losers* in the step of
-the winner, before it begins any further work, or fails the task with the winner's error.
+Suppose that a function awaits the step ``quote`` and the sleep ``limit`` with ``asyncio.wait``. The step ends first, so
+the function cancels the sleep. That is a *race*, with the *winner* ``quote`` and the *loser* ``limit``. The sleep
+elapses in the cluster all the same. If a deployment then adds a step in front of ``quote``, the next attempt finds the
+stored outcome of ``limit`` first, and the race would get another winner. This module prevents that:
 
-An operation loses to an outcome if the function reacts by cancelling it, or if that outcome ends another branch of the
-same ``asyncio.wait`` or ``as_completed``. A race is *open* if a loser may still return to the function afterwards.
+1. Whenever the function receives an outcome, the sequencer (``sequencer.py``) collects the losers in a ``Reaction``. A
+   step, a sleep or a wait (an *operation*) loses if the function reacts by cancelling it. It also loses if the outcome
+   ends another asyncio task (a *branch*) of the same ``asyncio.wait`` or ``as_completed``. Such a loser may still
+   return to the function later, and the race is then called *open*.
+2. ``Races.decide`` compares the reaction with the stored races, and notes a new race.
+3. ``Races.store`` writes the names of the losers into the winner's step. That happens before the attempt begins any
+   further work, or fails the task with the winner's error.
+4. In a later attempt, the stored race is *pending* until the attempt *repeats* it, which means that the same step wins
+   again, or that all its losers lose again.
 
-A later attempt *repeats* a stored race when the same step wins again, or when all its losers lose again. Until then:
+Two rules apply while a race is pending:
 
-* The losers neither return nor run. If only waits are left beside them, the task pauses. But if a branch stays busy
+* Its losers neither return nor run. If only waits are left beside them, the task pauses. But if a branch stays busy
   outside of steps, it may still lead to the winner, so the losers without an outcome begin after a delay.
-* No other race may be decided in its place. If one is, the task pauses.
+* No other race may be decided in its place. If one is, ``decide`` returns a ``Suspended``, which pauses the task.
 
-The sequencer (``sequencer.py``) collects the losers of each outcome in a ``Reaction``, and passes that to
-``Races.decide``. A stored race that the attempt has not repeated yet is *pending*.
-
-An *operation* is a step, a sleep or a wait that the function awaits, and a *branch* is an asyncio task of the function.
-A ``Record`` is a stored step, and ``Records.earlier`` has the steps that earlier attempts have reached. The cluster
-numbers the steps in the order of their ends: that is ``end_order`` in a record, and ``Records.orders`` by name.
-``began_since(a, b)`` is true if the cluster knows that step ``a`` began at or after the end of step ``b``. To *pause*
-the task, a method returns a ``Suspended``.
+A ``Record`` is a step as the cluster stores it, and ``Records.earlier`` has the steps that earlier attempts have
+reached. The cluster numbers the steps in the order of their ends: that number is ``end_order`` in a record, and
+``Records.orders`` has it by name. ``began_since(a, b)`` is true if the cluster knows that step ``a`` began at or after
+the end of step ``b``.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class Reaction:
     winner: str
     #: The branch that has received the outcome.
     task: asyncio.Task[Any] | None
-    #: The logical time at which the reaction began. That time is a counter of this attempt (``Operations.changes``).
+    #: The logical time at which the reaction began: a counter that orders the events of this attempt.
     began: int
     #: The operations in the other branches of a ``wait`` or ``as_completed``. They lose if the winner's branch ends.
     rivals: list[Operation]
@@ -64,7 +67,8 @@ class Reaction:
 class Races:
     """The stored races that an attempt has yet to repeat, and the new ones that it has yet to store.
 
-    A stored race is the record of its winner. ``reached`` has the names that the attempt has used so far.
+    A stored race is the record of its winner. ``store`` sends requests about steps to the cluster, and ``reached`` has
+    the names of the steps that the attempt has reached so far.
     """
 
     def __init__(self, store: Store, records: Records, reached: Collection[str]) -> None:
@@ -104,15 +108,18 @@ class Races:
         # Find the stored race that the reaction repeats: one with the same winner, or else with the same losers.
         race = reaction.race or self._by_winner.get(reaction.winner) or self._race_with_same_losers(reaction)
         reaction.race = race
+
+        # A step that has not won before may reveal that the code has changed.
         has_new_winner = race is None or race["name"] != reaction.winner
         if has_new_winner and (pause := self._contradiction(reaction)):
             return pause
+
         if race is None:
             self.unstored[reaction.winner] = reaction
             return None
         self._repeated.add(race["name"])
-        # A race stays in the step of its first winner, even if a deployment has renamed that step.
-        # The race is stored again if it has new losers, and has room for them.
+        # Store the race again if it has new losers, and has room for them. It stays in the step of its first winner,
+        # even if a deployment has renamed that step.
         if len(race["losers"]) < LOSERS_MAX and reaction.losers.keys() - race["losers"]:
             self.unstored[race["name"]] = reaction
         return None
@@ -132,12 +139,13 @@ class Races:
     def store_only_won_by(self, blamed: Collection[str]) -> None:
         """Store the races that the ``blamed`` steps have won, before the task fails permanently. This blocks.
 
-        A replay repeats these steps, and must restart the timers that have lost to them. Other races are left out. An
-        error ends all open operations, even in a ``gather``, so they only look like losers, and a replay that
-        awaits them would pause.
+        The blamed steps are those whose errors fail the task. A replay runs them again, and must restart the timers
+        that have lost to them. Other races are left out. An error ends all open operations, even in a ``gather``, so
+        they only look like losers, and a replay that awaits them would pause.
         """
         for winner in self.unstored.copy():
-            # The error of `first` belongs to the child that has won that wait.
+            # A step that waits for the first of several children (`first`) names that child in its field `winner`.
+            # The step's error is blamed on the child, so its race is kept, too.
             if winner not in blamed and (self._records.get(winner) or {}).get("winner") not in blamed:
                 del self.unstored[winner]
         self.store()
@@ -153,12 +161,16 @@ class Races:
         race.
         """
         wins = f"`{reaction.winner}` wins a race against"
-        known = reaction.race["losers"] if reaction.race else ()
+
+        # A step cannot begin to lose if an earlier attempt has already received its outcome.
+        stored_losers = reaction.race["losers"] if reaction.race else ()
         new_losers = (
-            it for it in reaction.losers if it not in known and not self._was_not_in_race_before(it, reaction)
+            it for it in reaction.losers if it not in stored_losers and not self._joined_race_late(it, reaction)
         )
         if loser := next(filter(self._was_received, new_losers), None):
             return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
+
+        # A new race cannot be decided where an earlier attempt has decided another one.
         if not reaction.race and (
             race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)
         ):
@@ -166,10 +178,11 @@ class Races:
             return _pause(f"{wins} `{min(reaction.losers)}`, but {earlier}")
         return None
 
-    def _was_not_in_race_before(self, loser: str, reaction: Reaction) -> bool:
-        """Return true if a loser continues, and an earlier attempt has begun it only after the end of the winner.
+    def _joined_race_late(self, loser: str, reaction: Reaction) -> bool:
+        """Return true if a loser keeps running, and an earlier attempt has begun it only after the end of the winner.
 
-        Work outside of steps may then have delayed it in that attempt. Its outcome still returns in the same order.
+        Work outside of steps may have delayed it in that attempt, so that there was no race. Its loss is then no
+        contradiction, because its outcome still returns after the winner's.
         """
         step, winner = self._records.get(loser), self._records.get(reaction.winner)
         may_still_return = reaction.losers[loser]
@@ -198,7 +211,9 @@ class Races:
         # - The new winner has no record, or the stored race began after its end and so still lies ahead.
         if self._records.has_checkpoint or not race.get("attempt") or winner is None or began_since(race, winner):
             return False
-        # The function has passed the stored race if it received the step after that race before this reaction.
+
+        # Find the first step that began after the stored race. If the function received its outcome before this
+        # reaction, it has already passed the race. Otherwise the reaction is in the race's place.
         following = (it["name"] for it in self._records.earlier if it is not race and began_since(it, race))
         following_received_at = self.received.get(next(following, ""), inf)  # Infinite if it was not received.
         return following_received_at >= reaction.began
