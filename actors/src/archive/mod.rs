@@ -149,6 +149,7 @@ impl ArchiveHandle {
         // This gives the metrics their initial values.
         publish_health(&published, &published);
         loop {
+            // Wait for work or for the archiver's deadline, and take everything that is queued.
             let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
             let is_idle =
                 |inbox: &mut WorkQueue| inbox.work.is_empty() && inbox.erasure_waiters.is_empty() && !inbox.is_closed;
@@ -160,8 +161,12 @@ impl ArchiveHandle {
             let work = std::mem::take(&mut inbox.work);
             erasure_waiters.append(&mut inbox.erasure_waiters);
             drop(inbox);
+
+            // The step may block on the disk, so the lock is not held.
             archiver.step(outbound.clock().now(), work, &mut effects);
             send(&mut effects, outbound);
+
+            // Update the state that the handle reports. A catalog that has arrived during the step is not handled yet.
             let mut inbox = self.0.inbox.lock();
             let has_newer_catalog = inbox.work.iter().any(|work| matches!(work, ArchiveWork::Follow(_)));
             inbox.is_behind = has_newer_catalog || archiver.is_catching_up(outbound.clock().now());
@@ -172,6 +177,7 @@ impl ArchiveHandle {
                 publish_health(&published, health);
                 published = health.clone();
             }
+
             // The callers of `await_erasures` get `Ok` as soon as no file contains a task that the state has removed,
             // such as an erased one. While a file still does, they keep waiting, unless the archive has failed.
             if !health.has_removed_tasks || health.failure.is_some() {

@@ -16,8 +16,8 @@ use crate::types::TaskId;
 
 /// Returns true if the entry that records a task may also grant it.
 pub(crate) fn may_grant_early(options: Option<&PackedOptions>, has_plans: bool) -> bool {
-    // The holds and the depth of a task are known only when it is recorded. A task with resources could overtake a
-    // larger one that waits.
+    // A plan may keep the task from starting, and a parent determines its nesting depth. Both are known only once the
+    // task is recorded. A task with resources could overtake a larger one that waits.
     !has_plans && options.is_none_or(|it| it.parent().is_none() && it.resources().is_none())
 }
 
@@ -32,7 +32,8 @@ pub(super) fn may_prefetch(task: TaskId, is_first_attempt: bool, waiting: &Waiti
 fn may_refill(options: &PackedOptions, outcome: &Outcome, waiting: &WaitingTasks) -> bool {
     // A failure may stop the job or change the trust in the worker.
     let Outcome::Done { effects, .. } = outcome else { return false };
-    // Outside of jobs, a task that the result submits or releases could be first in line.
+    // A refill chooses the next task before the result is applied. Outside of jobs, that choice may be wrong: the
+    // result may submit a task through its effects, or release one that is held back, which could be first in line.
     let may_change_the_line = !effects.is_empty() || waiting.has_held_back();
     options.job().is_some() || !may_change_the_line
 }
@@ -44,13 +45,17 @@ impl Master {
         for command in commands {
             if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command
                 && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
+                // `fresh()` has the queues of the tasks that have had no attempt.
                 && may_refill(&granted.options, outcome, self.live_tasks.fresh())
                 && grant.fence == *fence
                 && let Some(worker) = self.workers.get_mut(&grant.node)
             {
-                let member = granted.options.job().map(|job| (*task, job.id));
+                let job_member = granted.options.job().map(|job| (*task, job.id));
+                // The ledger lists the worker's attempts. One that is `Finishing` takes neither a slot nor resources.
                 worker.ledger.advance(*fence, LedgerStage::Finishing);
-                self.live_tasks.members.finishing.extend(member);
+                // If the task belongs to a job, that job may start another task, too.
+                self.live_tasks.members.finishing.extend(job_member);
+                // Requests a *placement*, the pass that assigns ready tasks to workers.
                 self.needs_placement |= self.live_tasks.has_any_ready();
             }
         }

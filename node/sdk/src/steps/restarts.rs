@@ -1,5 +1,9 @@
 //! Restarts: a handler starts its task over with a new input, under the same id and idempotency key (W19 in
 //! `docs/internals/rules.md`).
+//!
+//! A restart is opened like a step, as an `ActiveStep`, but never returns to the handler. It *halts* the attempt
+//! instead: the code that polls the handler, called the *driver*, drops the handler and ends the attempt with a given
+//! `TaskError`. Here that error is no failure, but a suspension that carries the new input.
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -58,18 +62,20 @@ impl TaskCx {
 async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Result<T, TaskError> {
     let active = ActiveStep::open(cx, "restart".into(), StepKind::Run)?;
     let work = async {
-        // The restart may be the first step of this attempt. The stored waits must be known, so that the driver can
-        // keep the restart from discarding their signals.
+        // Read the stored steps, in case the restart is the first step of this attempt. The driver needs the waits
+        // among them, to keep the restart from discarding their signals.
         active.load_records().await;
-        // This lets the later branches of a `join!` open their steps, so that the check for open steps sees them.
+        // Yield to the driver. The later branches of a `join!` can then open their steps, so that `ending` sees them.
         active.wait_in_phase(StepPhase::Beginning).await;
         active.halt::<Result<T, TaskError>>(ending(&active, input)).await
     };
     active.run(work.boxed()).await
 }
 
-/// Returns the error that ends the attempt: the suspension that restarts the task, or a mistake if it cannot restart.
+/// Returns the error that ends the attempt: the suspension that restarts the task, or a `mistake` if it cannot
+/// restart. Such an error pauses a task with steps, and fails any other task permanently.
 fn ending(active: &ActiveStep<'_>, input: serde_json::Result<Bytes>) -> TaskError {
+    // `sibling` is the name of another step that is still open.
     if let Some(open) = active.sibling() {
         return TaskError::mistake(format!("the task restarts during the step {}; await that first", quoted(&open)));
     }

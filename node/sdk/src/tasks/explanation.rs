@@ -63,7 +63,7 @@ pub struct ExplanationFacts {
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task is waiting, the list also has the external workers, after the nodes.
     pub(crate) nodes: Vec<WorkerView>,
-    /// The response to the query why the task waits, if the cluster has given one. `read_answer` sets it.
+    /// The master's reasons why no worker has the task, if it has given them. `read_answer` sets this field.
     answer: Option<TaskWait>,
     /// True if the version of the cluster is too low to ask for these reasons.
     needs_upgrade: bool,
@@ -93,6 +93,7 @@ impl ExplanationFacts {
         let (view, details) = details::with_view(client, task).await?;
         let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
         let is_pending = matches!(view.state, TaskState::Pending { .. });
+        // A waiting task needs the external workers, too. `beside_nodes` also adds the drained ones to `pauses`.
         let nodes = if is_pending {
             outside::beside_nodes(client, &mut pauses).await?
         } else {
@@ -113,6 +114,9 @@ impl ExplanationFacts {
             names,
             unled: None,
         };
+
+        // The child modules read the rest: the master's reasons, the task's steps, and whether the tasks that it waits
+        // for are closing or asleep.
         if is_pending {
             facts.read_answer(client).await?;
         }
@@ -171,6 +175,8 @@ impl ExplanationFacts {
                 reasons.push(reason(ReasonCode::Lost, held_tasks::why_lost(&self.task).unwrap_or_else(|| text.into())));
             }
         }
+        // A finished task may leave work behind: children and undo tasks that still run, undo tasks that have failed,
+        // and signals that only a replay can receive.
         reasons.extend(self.closing());
         reasons.extend(self.failed_undos());
         reasons.extend(self.stranded_signals());
@@ -206,6 +212,7 @@ impl ExplanationFacts {
         let (sleep_reason, pause_reasons) = (self.asleep(), self.paused(not_before));
         let (is_asleep, is_task_paused) = (sleep_reason.is_some(), !pause_reasons.is_empty());
         reasons.extend(sleep_reason.into_iter().chain(pause_reasons));
+        // After a restore or a recovery, the task may be held until an operator decides.
         let held = self.details.as_ref().and_then(held_tasks::reason);
         if let Some(held) = held {
             let id = self.task.id;
@@ -228,6 +235,7 @@ impl ExplanationFacts {
         let has_future_start = not_before > self.now && not_before != ClusterTime::NEVER;
         if has_future_start && !is_task_paused {
             let span = not_before.since(self.now);
+            // Only a failure after the last suspension can be the cause of the delay.
             let last_failure = self.since_suspension().find_map(|line| failure(line, ""));
             let why = last_failure.map(|cause| format!(", because {cause}")).unwrap_or_default();
             reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
@@ -336,6 +344,8 @@ impl ExplanationFacts {
             // The task ended between two attempts.
             return None;
         }
+
+        // Say how the attempt has ended. `worker` differs from `node` only for an external worker.
         let node = self.node_of(number).map_or_else(|| "its node".to_owned(), |node| self.name(node));
         let worker = self.runner(number).map_or(&node, |runner| &runner.name);
         let (code, mut text) = match &line.what {
@@ -363,6 +373,8 @@ impl ExplanationFacts {
             | HistoryEvent::LateResultRefused(_)
             | HistoryEvent::Cancelled => return None,
         };
+
+        // Add what followed: the next attempt, and a result that came too late.
         let history = &self.task.history;
         let next = history.iter().find_map(|line| match line.what {
             HistoryEvent::Assigned(node) if line.attempt > number => Some((line.attempt, node)),

@@ -1,18 +1,20 @@
 //! The filter: it decides whether a worker may get a task, and gives the reason if not.
 //!
-//! Each rule consists of one line in [`Candidates::admit`], one code in [`Unfit`], and one case in
-//! [`Candidates::end_of`], which tells when that reason will stop applying.
+//! Suppose that a task asks for the label `linux` and 8 CPUs. The master calls `admit` for some workers. One lacks the
+//! label, and another has only 4 free CPUs, so each is refused with a reason (an `Unfit`). The remaining workers get a
+//! rank, and the best one gets the task. If a user asks why the task waits, `end_of` says what would end each reason,
+//! such as the end of the attempts that hold the CPUs.
 //!
-//! A *placement* is one pass that assigns ready tasks to workers, and a *task class* is a set of tasks that it can
-//! treat alike. A worker's *offer* lists its task types, labels, slots and resources. *Blame* is the record of where
-//! the task and similar tasks have failed. The child modules explain the individual rules.
+//! So each rule consists of one line in [`Candidates::admit`], one code in [`Unfit`], and one case in
+//! [`Candidates::end_of`]. Read `admit` first. The child modules explain the individual rules.
 //!
-//! An *earmark* reserves resources of a worker for a large waiting task. It *collects* them as other attempts end,
-//! until the task fits.
+//! The master assigns ready tasks in passes, called *placements*. `Candidates` is its view of the workers during one
+//! placement, and `examine` returns one worker from that view, including the grants that the placement has made so far.
 //!
 //! # Invariants
 //!
-//! * Every grant has passed [`Candidates::admit`]. The indexes only determine which workers are checked first.
+//! * Every grant has passed [`Candidates::admit`]. The master's indexes of workers only determine which workers are
+//!   checked first.
 //! * During one placement, a worker's rank for a request never improves, and a rejected worker stays rejected.
 
 mod blame;
@@ -37,10 +39,11 @@ use crate::state::{GpuSet, Requirements};
 use crate::types::{NodeId, TaskId};
 use crate::waits::{Unfit, WaitEnd};
 
-/// A request for a worker, on behalf of one task or of all tasks of a task class.
+/// A request for a worker, on behalf of one task or of a *task class*, a set of tasks that a placement treats alike.
 #[derive(Clone, Copy)]
 pub(super) struct PlacementRequest<'a> {
     pub(super) class: TaskClassRef<'a>,
+    /// The workers and GPUs at which this task and similar tasks have failed.
     pub(super) blame: Blame<'a>,
     pub(super) purpose: GrantPurpose,
 }
@@ -49,13 +52,15 @@ pub(super) struct PlacementRequest<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GrantPurpose {
     Ordinary,
-    /// The task takes the resources that its earmark has collected.
+    /// The task takes the resources of its own earmark. An earmark reserves resources of a worker for a large waiting
+    /// task, and *collects* them as other attempts end, until the task fits.
     Collect,
 }
 
 /// The position of a worker among those that would take a task. A smaller rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WorkerRank {
+    /// The evidence that the task would fail at this worker. It is compared before the load.
     pub(super) blame: Suspicion,
     pub(super) load_rank: LoadRank,
 }
@@ -71,6 +76,7 @@ impl<'a> PlacementRequest<'a> {
     pub(super) fn collecting(id: TaskId, requirements: &'a Requirements, candidates: &Candidates<'a>) -> Self {
         let class = candidates.cluster_view().live_tasks.class_ref_of(id, requirements);
         let blame = Blame::collecting(class, candidates);
+        // `plain` is the class without the task's failure history, which only `blame` takes into account here.
         Self { class: TaskClassRef::plain(requirements), blame, purpose: GrantPurpose::Collect }
     }
 }
@@ -86,25 +92,31 @@ impl Candidates<'_> {
         self.check_offer(requirements, node)?;
         let worker = self.examine(node);
         let load_rank = worker.check_slot(&requirements.kind, may_prefetch)?;
-        // Isolation keeps tasks away from a suspect on trial. `closed` has the nesting depths at which the worker
-        // accepts no task, because parents wait there.
+        // A worker may be running a suspect, a task that may have killed other workers, in isolation.
         worker.isolation.check(task)?;
+        // While parents wait at a worker, it keeps capacity for their children. `closed` has the nesting depths at
+        // which it therefore accepts no task.
         load_rank.closed.check(requirements)?;
         if !requirements.resources.is_empty() {
             worker.check_resources(&requirements.resources)?;
-            // The task must leave a margin for the children of waiting parents, and must not delay an earmark.
+            // Likewise, the task must leave a margin of resources for these children. `unless` returns its reason as an
+            // error if the condition is false.
             Unfit::DEPTH.unless(worker.free.covers(&worker.resource_holders.with_margin(requirements).resources))?;
+            // The task must not delay another task that has an earmark at this worker.
             worker.spare.check(task, cluster.now)?;
         }
+        // Earlier failures may rule out the worker, or its free GPUs.
         let (blame, _) = task.blame.check(worker)?;
         Ok(WorkerRank { blame, load_rank })
     }
 
-    /// Takes the GPUs on which a task was admitted, if its grant names any. It must precede [`Self::take`].
+    /// Takes the GPUs on which a task was admitted, if its grant names any. It must precede [`Self::take`], which
+    /// counts the grant in the worker's slots and resources.
     pub(super) fn take_gpus(&mut self, node: NodeId, id: TaskId, requirements: &Requirements) -> GpuSet {
         if requirements.resources.gpus == 0 {
             return GpuSet::NONE;
         }
+        // `admit` has not kept the GPUs that its last check has chosen, so that check is repeated.
         let blame = Blame::new(self.cluster_view().live_tasks.class_ref_of(id, requirements), Some(node), self);
         let worker = self.examine(node);
         let (_, gpus) = blame.and_then(|blame| blame.check(worker).ok()).unwrap_or_default();
@@ -112,7 +124,8 @@ impl Candidates<'_> {
         gpus
     }
 
-    /// Applies the rules that do not depend on the load of a worker.
+    /// Applies the rules that do not depend on the load of a worker. The main one is that its *offer*, the list of its
+    /// task types, labels and resources, must suit the task.
     pub(super) fn check_offer(&self, requirements: &Requirements, node: NodeId) -> Result<(), Unfit> {
         let workers = self.cluster_view().workers;
         if let Some(offer) = workers.offers().offer(node) {
@@ -121,9 +134,11 @@ impl Candidates<'_> {
             // can run the task.
             Unfit::DECLINED.unless(!self.cluster_view().is_ruled_out(node, requirements))?;
             Unfit::FLAPPING.unless(!self.cluster_view().is_paused_for(node, requirements))?;
+            // `skips_shared` is set for a grant in the entry that records the task. A worker that divides its slots
+            // among task types (`shares`) gets no such grant.
             return Unfit::SLOTS_TAKEN.unless(!self.skips_shared || offer.shares.is_empty());
         }
-        // The index has every reachable worker that offers slots and is not drained, so this worker is refused. The
+        // `offers()` has every reachable worker that offers slots and is not drained, so this worker is refused. The
         // rest only finds the most specific reason.
         if let Some(worker) = workers.get(&node)
             && let Some(session) = &worker.session
@@ -137,12 +152,15 @@ impl Candidates<'_> {
     pub(super) fn end_of(&mut self, unfit: Unfit, id: TaskId, task: &PlacementRequest<'_>, node: NodeId) -> WaitEnd {
         let (cluster, requirements) = (self.cluster_view(), task.class.requirements);
         let worker = &cluster.workers[&node];
+        // A worker's `ledger` lists its attempts, and `ledger.end_of` describes a wait for those that meet a condition.
         match unfit {
+            // The worker reports again, or its session expires.
             Unfit::UNREACHABLE | Unfit::HANDED_BACK => WaitEnd::at(worker.session.as_ref().map(|it| it.deadline)),
             Unfit::FLAPPING => WaitEnd::at(cluster.workers.flapping.paused_until(node)),
             Unfit::SLOTS_TAKEN => worker.ledger.end_of(LedgerEntry::takes_slot),
             Unfit::ISOLATION => self.examine(node).isolation.end(cluster.live_tasks),
             Unfit::DEPTH => depths::end(requirements, &worker.ledger),
+            // The task waits for the attempts that hold a resource of which too little is free.
             Unfit::IN_USE | Unfit::PARENTS => {
                 let free = &self.examine(node).free;
                 let lacking = || requirements.resources.iter().filter(|&(name, asked)| free.get(name) < asked);
@@ -150,8 +168,11 @@ impl Candidates<'_> {
                     it.has_resources() && lacking().any(|(name, _)| it.requirements.resources.get(name) > 0)
                 })
             }
+            // The task would delay the owner of an earmark.
             Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.examine(node).spare.end(id, task, cluster),
+            // The task, or similar tasks, have failed at this worker.
             Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, self.examine(node)),
+            // No end is known, for example because an operator must act.
             _ => WaitEnd::new(),
         }
     }

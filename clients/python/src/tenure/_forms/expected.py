@@ -1,17 +1,18 @@
 """The types that the annotations of a function expect of its arguments and of its result.
 
-The caller of a task passes each value through ``sent`` before it is encoded as JSON, and the worker passes it through
-``received`` after decoding. ``Expected`` does this for one value, and ``ExpectedArguments`` for all arguments of a
-call.
+Suppose that a task is ``def move(to: tuple[int, int])``. JSON turns the tuple into a list, and the worker uses the
+annotation to turn it back. The caller passes each value through ``sent`` before it is encoded, and the worker passes it
+through ``received`` after decoding. ``Expected`` does this for one value, and ``ExpectedArguments`` for all arguments
+of a call.
 
-A ``Shape`` is a parsed annotation. Its method ``restore`` brings back the types that JSON loses, such as a tuple that
-arrives as a list, and records its findings in ``Notes``. Warnings for the log are collected in ``remarks``.
+The conversion itself is done by a ``Shape``, a parsed annotation. Its method ``restore`` returns the converted value,
+and records its findings in ``Notes``. Warnings for the log are collected in ``remarks``.
 
-A *misfit* is a value that its annotation does not describe, such as a string for an ``int``. It is passed on as it is,
-with a warning, because many functions work although their annotations are imprecise. But the sender also tells the
-receiver which values have matched its own annotations (see :mod:`.claims`). If such a value is a misfit at the
-receiver, the two sides have different versions of the code, and the receiver refuses it. Invalid JSON for a class is
-always refused.
+A *misfit* is a value that its annotation does not describe, as in ``move("home")``. It is passed on as it is, with a
+warning, because many functions work although their annotations are imprecise. But the sender also tells the receiver,
+in its ``Claims``, which values have not matched its own annotations. If any other value is a misfit at the receiver,
+the two sides have different versions of the code, and the receiver refuses it. Invalid JSON for a class is always
+refused.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ class Expected:
     is_resolved = True
 
     def __init__(self, subject: str, shape: Shape = ANY, *, decorator_may_convert: bool = False) -> None:
+        # `subject` names the value in messages, such as "the argument `to` of `move`".
         self.subject, self.shape, self._decorator_may_convert = subject, shape, decorator_may_convert
 
     def sent(self, value: Any, remarks: Remarks) -> tuple[Any, bool]:
@@ -138,6 +140,7 @@ class ExpectedArguments:
         self._named: dict[str, Expected] = {}
         for name, parameter in signature.parameters.items():
             shape = (reader := Reader()).shape_of(parameter.annotation, scope)
+            # A default of `None` also allows `None` as an argument.
             shape = shape.or_none() if parameter.default is None else shape
             subject = f"the argument `{name}` of `{owner}`"
             expected = Expected(subject, shape, decorator_may_convert=decorator_may_convert)
@@ -150,7 +153,10 @@ class ExpectedArguments:
                 self._more_positional = expected
             if parameter.kind is parameter.VAR_KEYWORD:
                 self._more_named = expected
+
+        # Precompute what each call needs.
         self._by_position = [*self._positional.values()]
+        #: For each positional parameter, the classes whose instances need no conversion.
         self._unchanged = [expected.shape.unchanged for expected in self._by_position]
         everything = (*self._by_position, *self._named.values(), self._more_positional, self._more_named)
         self.shapes = shapes = [it.shape for it in everything]
@@ -193,7 +199,10 @@ class ExpectedArguments:
         remarks: Remarks,
         prepare: Callable[[Expected, Any, Remarks], tuple[Any, bool]] | None = None,
     ) -> tuple[list[Any], dict[str, Any], Unchecked]:
-        """Return the arguments to encode, and those that may not match. ``prepare`` replaces :meth:`Expected.sent`."""
+        """Return the arguments to encode, and the part of the claims that lists the arguments that may not match.
+
+        If ``prepare`` is given, it is called for each argument in place of :meth:`Expected.sent`.
+        """
         unchecked: Unchecked = {}
 
         def send(key: str, expected: Expected, value: Any) -> Any:
@@ -229,6 +238,7 @@ class ExpectedArguments:
         positional, named = self.each(
             lambda _, expected, it: expected.is_dict_for_scalar(it) and expected, args, kwargs
         )
+        # Each entry is the `Expected` of such a parameter, or false.
         return next(filter(None, [*positional, *named.values()]), None)
 
     def each(
@@ -245,7 +255,7 @@ class ExpectedArguments:
 
 
 def check_checkpoint(kind: str, state: Any) -> None:
-    """Log a warning if the next attempt would get a checkpoint with other types. It has no annotation."""
+    """Log a warning if the next attempt would get a checkpoint with other types, which no annotation restores."""
     with suppress(RecursionError):  # The encoder names the cause.
         if loss := loss_in(state):
             log([f"the checkpoint of `{kind}` changes on its way: {loss}; put it in a dataclass to keep its types"])

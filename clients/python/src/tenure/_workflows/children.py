@@ -1,17 +1,16 @@
 """The children of a step: the tasks that ``call`` and ``map`` submit, and their outcomes.
 
 Suppose that a function maps ``pack`` over 1,000 items, and its attempt ends after it has submitted 600 children. The
-next attempt makes the same call. ``Children`` matches the stored children with the inputs (see ``inputs.py``), and
-submits only the other 400. If a stored child fits no input, the task pauses.
+next attempt comes to the same step, and builds the same list of *calls*, each a task function with its arguments.
+``Children.submit`` reads the stored children from the ``Store``, and submits only the other 400. ``outcomes`` and
+``result`` later return what the children have produced.
+
+The calls may have another order in each attempt, so children are matched by their inputs. For each stored child,
+``places_of`` returns the *place* of its call, which is an index into the list of calls, or ``None`` if no call matches.
+In that case the code has changed, and the task pauses by raising ``Suspended`` with a reason.
 
 In a replay, a step may continue the *former children*, which the replayed task has submitted. They are matched in the
 same way. The cluster refuses the step if that leaves out a former child with finished work, and the task then pauses.
-
-A *call* is a task function with its arguments, and its *place* is its position in the list of this attempt's calls.
-
-A *record* is the stored step, as a node describes it, and the ``Store`` reads and changes the steps of the task.
-``places_of`` returns for each stored child the place of the call that it matches, or ``None``. To *pause* the task, the
-code raises ``Suspended`` with a reason.
 """
 
 from __future__ import annotations
@@ -60,32 +59,46 @@ class Children:
     ) -> Record:
         """Submit the children that the record of earlier attempts lacks, and return the new record.
 
-        ``former`` names the job with the former children, if the step continues any.
+        ``record`` is the stored step, if an earlier attempt has begun it. ``former`` names the job with the former
+        children, if the step continues any.
         """
         check_options(options, TaskOptions)
         if options.get("keep") is not None:
             warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
+
+        # A stored step must have the same number of children. It is complete if all of them are submitted.
         if record and (total := record["children"]["total"]) != len(self._calls):
             raise self._pause_for_difference(f"{total} children, and the code now gives {len(self._calls)}")
         if record and (has_ended(record) or record["children"]["submitted"] == len(self._calls)):
             return record
-        # The idempotency key of a child includes its position, so a set needs the same order in each attempt.
+
+        # Find the calls that have no child yet. The idempotency key of a child includes its position, so a set needs
+        # the same order in each attempt.
         calls = in_fixed_order(self._calls) if self._is_set else self._calls
         submitted_places = set(self._places(list(self._store.children(record)), calls) if record else ())
         missing = [call for place, call in enumerate(calls) if place not in submitted_places]
+
         undo = None if undo is None else checked(undo, "`undo`")
         new = self._continuing(missing, former, len(submitted_places)) if former else [*map(NewChild, missing)]
         return self._store.add_children(self._name, new, len(submitted_places), undo, given(options))
 
     def _continuing(self, calls: Sequence[Call[Any]], former: Mapping[str, Any], submitted: int) -> list[NewChild]:
-        """Give each call that matches a former child the position of that child. The other calls fill the gaps."""
+        """Give each call that matches a former child the position of that child. The other calls fill the gaps.
+
+        For example, the former children ``a, b, c`` and the calls ``c, x, a`` give the order ``a, x, c``. The first
+        ``submitted`` positions are taken already.
+        """
+        # The store lists the children of a step, so the former children are wrapped in a record.
         former_step = {"name": self._name, "is_reached": False, "children": former}
         children = list(islice(self._store.children(former_step), submitted, submitted + len(calls)))
         places = places_of(children, calls)
         taken = set(places)
-        others = (NewChild(call) for place, call in enumerate(calls) if place not in taken)
-        new = [next(others) if place is None else NewChild(calls[place], it) for place, it in zip(places, children)]
-        return [*new, *others]
+        unmatched = (NewChild(call) for place, call in enumerate(calls) if place not in taken)
+        new = [
+            next(unmatched) if place is None else NewChild(calls[place], former_child)
+            for place, former_child in zip(places, children)
+        ]
+        return [*new, *unmatched]
 
     def outcomes(self, record: Record) -> list[Any]:
         """Return for each input the outcome of its own child."""
@@ -143,7 +156,9 @@ def _calls_of(kind: Any, inputs: Any) -> list[Call[Any]]:
 def _child_outcome(name: str, view: Child, kind: object) -> Any:
     """Return the result of a finished child, or a ``ChildFailed`` if it has none."""
     subject = f"the result of {view['id']} in the step `{name}`"
+    # A child that was given by the name of its task type may have no function, and then no annotation of its result.
     function = function_of(kind)
+    # `reading` pauses the task if the result cannot be decoded, and `as_type` if it does not fit the annotation.
     try:
         with reading(name, subject):
             value = result_of(view, function._parameters.result.shape) if function else result_of(view)

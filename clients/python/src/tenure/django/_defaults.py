@@ -43,6 +43,7 @@ class DjangoProject(Project):
         make_declared_functions()
 
     def notes(self, kinds: Iterable[str]) -> list[str]:
+        """Return the warnings for the start of a worker: one for each task type that lacks the project's prefix."""
         prefix = configured().PREFIX if settings.configured else ""
         return [
             f"runs `{kind}` for every project in the cluster, because the type lacks TENURE['PREFIX']; "
@@ -56,6 +57,10 @@ class DjangoRunner(LocalRunner):
     """Runs a task once, in the calling process.
 
     Its database queries run in the thread that has the caller's connection, so that they share its transaction.
+
+    The base class passes the run of a task as ``work`` to ``block`` for a blocking caller, and to ``wait`` for an
+    ``async`` one. ``work`` is blocking code, and needs a ``Finish``: a function that runs a coroutine and returns its
+    value. Here that function comes from asgiref, which sends a coroutine's queries back to the thread of ``work``.
     """
 
     def task(self, call: Call[Any], new: Mapping[str, Any], finish: Finish) -> LocalTask:
@@ -64,7 +69,8 @@ class DjangoRunner(LocalRunner):
     def block(self, work: Callable[[Finish], T]) -> T:
         if asyncio._get_running_loop() is None:
             return work(async_to_sync(_wait_for))
-        # Django allows no query in the thread of an event loop, and the caller's own thread may be waiting for it.
+        # This is a blocking call from within an event loop. Django allows no query in the loop's thread, and the thread
+        # that has the connection may be waiting for the loop. So the task gets a new thread, with its own connections.
         with ThreadPoolExecutor(1, thread_name_prefix="tenure-test") as thread:
             running = thread.submit(self.block, work)
             thread.submit(connections.close_all)

@@ -78,14 +78,18 @@ impl Uploader {
     pub(crate) async fn ensure(&self, paths: &[&SentPath]) -> Result<(), Diagnostic> {
         let distinct = BTreeMap::from_iter(paths.iter().map(|path| (path.sha256, *path)));
         let paths = Vec::from_iter(distinct.into_values());
-        // A long transfer, or a sleep of this machine, makes the first announcement too old.
+        // One round is usually enough. But after a long transfer, or a sleep of this machine, the announcement may be
+        // too old, and the round is repeated.
         for _ in 0..=RESTARTS_MAX {
+            // Announce the archives that have no recent announcement.
             self.announced.borrow_mut().retain(|_, time| !is_older(*time, RENEW_INTERVAL));
             let mut unannounced = paths.clone();
             unannounced.retain(|path| !self.announced.borrow().contains_key(&path.sha256));
             let began = SystemTime::now();
             let missing = self.announce(&unannounced).await?;
             self.bytes_to_send.set(self.bytes_to_send.get() + missing.iter().map(|path| path.bytes).sum::<u64>());
+
+            // Send the missing archives, and renew the leases of all archives meanwhile.
             let transfers = stream::iter(missing).map(|path| self.send(path)).buffer_unordered(TRANSFERS_MAX);
             tokio::select! {
                 biased;
@@ -135,15 +139,16 @@ impl Uploader {
             // The next transfer begins at zero, so the progress bar goes back.
             self.bytes_sent.set(self.bytes_sent.get() - offset);
             let has_outlasted_lease = error.code.is_retryable() && is_older(began, Upload::LEASE);
-            // `DataFolder` means that the node lacks disk space. `Conflict` means that a part has reached a node that
-            // lacks the earlier parts. After `NotFound` or a long pause, the archive must be announced again.
-            if error.code == Code::DataFolder && full_nodes < cluster.nodes().len() {
+            let is_disk_full = error.code == Code::DataFolder;
+            // `Conflict` means that a part has reached a node that lacks the earlier parts.
+            let must_begin_again = has_outlasted_lease || matches!(error.code, Code::Conflict | Code::NotFound);
+            if is_disk_full && full_nodes < cluster.nodes().len() {
+                // Try the addresses of the nodes one after the other.
                 cluster = cluster.beginning_at(full_nodes);
                 full_nodes += 1;
-            } else if (has_outlasted_lease || matches!(error.code, Code::Conflict | Code::NotFound))
-                && restarts < RESTARTS_MAX
-            {
+            } else if must_begin_again && restarts < RESTARTS_MAX {
                 restarts += 1;
+                // After `NotFound` or the end of the lease, the archive must be announced again.
                 if error.code != Code::Conflict {
                     self.announce(&[path]).await?;
                 }
@@ -151,6 +156,7 @@ impl Uploader {
                 return Err(error.cause(format!("`{}` was not sent", shown(path.source.path()))));
             }
         };
+        // Later requests begin with the address that had disk space.
         self.cluster.replace(cluster);
         if progress.lacks_copy && !self.has_warned.replace(true) {
             self.output.warning("the sent files have only one copy, because no other voter has accepted them");
@@ -167,7 +173,7 @@ impl Uploader {
         offset: &mut u64,
     ) -> Result<UploadProgress, Diagnostic> {
         let (source, mut parts) = (shown(path.source.path()), read_parts(path.clone(), self.packed.find(path)));
-        let (transfer, mut hash) = (rand::random(), Sha256::new());
+        let (transfer_id, mut hash) = (rand::random(), Sha256::new());
         while let Some(part) = parts.recv().await.transpose()? {
             let end = *offset + part.len() as u64;
             hash.update(&part);
@@ -175,7 +181,8 @@ impl Uploader {
             if end >= path.bytes && UploadHash::from(hash.clone().finalize()) != path.sha256 {
                 break;
             }
-            let mut progress = send_part(cluster, path, (transfer, *offset), part).await?;
+            let mut progress = send_part(cluster, path, (transfer_id, *offset), part).await?;
+            // If the node reports the archive as complete, the remaining bytes count as sent.
             let end = if progress.is_complete { path.bytes } else { end };
             let previous_end = std::mem::replace(offset, end);
             self.count_sent(end - previous_end);

@@ -92,18 +92,22 @@ impl CommandRunner {
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<GroupEnd, TaskError> {
         let limit = if exec.timeout_ms == 0 { FOREVER } else { Duration::from_millis(exec.timeout_ms) };
-        let (stopping, stopped) = oneshot::channel();
+        // The supervising thread is told of an orderly stop through this channel, and of a dropped future through
+        // `dropped`. `group::stop` resolves when the time limit expires or a grace period arrives.
+        let (grace_sender, grace_receiver) = oneshot::channel();
+        // `io.hold` is a guard that keeps the attempt's resources reserved.
         let (holds_resources, dropped) = (io.hold.is_some(), CancellationToken::new());
-        let mut work =
-            self.runtime.spawn(self.clone().run(exec, command, io, group::stop(limit, stopped), dropped.clone()));
+        let must_stop = group::stop(limit, grace_receiver);
+        let mut work = self.runtime.spawn(self.clone().run(exec, command, io, must_stop, dropped.clone()));
         let handle = work.abort_handle();
+
         // Dropping this future kills the command. If the command holds resources, its Tokio task is not aborted: it
         // keeps `io.hold`, and so the resources, until the killed processes have ended.
         let _kill = OnDrop(move || if holds_resources { dropped.cancel() } else { handle.abort() });
         let ended = tokio::select! {
             ended = &mut work => ended,
             grace = stop => {
-                let _ = stopping.send(grace);
+                let _ = grace_sender.send(grace);
                 // If the command still succeeds, the cluster decides whether its result counts.
                 work.await
             }
@@ -175,15 +179,21 @@ impl CommandRunner {
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<StartedCommand, TaskError> {
+        // Choose the working directory. `declining(true)` says that this node could run the command nevertheless, and
+        // `declining(false)` that it cannot.
         let directories = || NodeDirectories::examine(self.data.as_deref()).on_node(self.node.get().cloned());
         let directory = self.directories.get_or_init(directories).place(exec)?;
         if directory.lacks_preferred && may_pass_on {
             return Err(TaskError::retry("the preferred directory cannot be used on this node").declining(true));
         }
         directory.apply(&mut command);
+        // The note tells the user about the chosen directory. If stdout and stderr get separate logs (`split_log`),
+        // `ProcessGroup` writes it instead.
         if !exec.split_log {
             directory.note.iter().for_each(|note| log.write_now(note.as_bytes()));
         }
+
+        // Start the program, as the leader of a new process group.
         let (leader, input, outputs) =
             GroupLeader::start(command, has_resources, self.janitor(), abort).map_err(|error| {
                 let start_error = self.start_error(exec, &error, log);
@@ -194,6 +204,7 @@ impl CommandRunner {
                     start_error
                 }
             })?;
+
         // This decides what happens to the processes that the command leaves running when it exits.
         let background = match (exec.keep_background, has_resources) {
             (false, _) => Background::Killed,
