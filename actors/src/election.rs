@@ -2,12 +2,14 @@
 //!
 //! These share one actor because a vote depends on the end of the log, and the response to an append renews the lease.
 //!
-//! The actor serves requests for the [`Status`] and publishes the [`KnownMaster`].
+//! Suppose that an append arrives from the leader. `step` passes it to the `MachineDriver`, which owns the replica
+//! (`driver.machine`) and carries out its effects, such as writes and messages. Events, such as a change of this node's
+//! role, go to `Views::publish`, which makes them known to the rest of the process, mostly as the [`KnownMaster`].
+//! After a series of such messages, `end_batch` does the work that they can share.
 //!
-//! `MachineDriver` owns the replica (`driver.machine`), and carries out its effects. `step` passes one input to it, and
-//! hands the resulting events to `Views::publish`. `end_batch` runs after a series of messages. A *feed* passes the
-//! replica's changes to another thread: to the ZooKeeper gateway or to the task history. An *errand* is a long
-//! computation, such as applying a heavy entry, that runs on another thread.
+//! Other threads ask this actor for the [`Status`]. The ZooKeeper gateway and the task history receive the replica's
+//! changes through *feeds*. An *errand* is a long computation, such as applying a heavy entry, that runs on another
+//! thread.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
@@ -120,7 +122,8 @@ impl Recipient for ElectionActor {
                 }
             }
             Message::FollowTree(feed) => {
-                // With `false`, the leader is not asked to report each commit immediately.
+                // The replica begins to collect the changes of the tree, and the tick below gives the feed its first
+                // look at them. With `false`, the leader is not asked to report each commit immediately.
                 self.driver.machine.follow_tree(false);
                 self.tree_feed = Some(feed);
                 self.step(Input::Tick);
@@ -140,7 +143,9 @@ impl Recipient for ElectionActor {
     }
 
     fn end_batch(&mut self) {
+        // Send the messages that the steps have gathered, and set the timer.
         self.driver.end_batch();
+        // Pass on what the steps have produced for the task history, the archive, and the links' list of workers.
         if let Some(feed) = &self.history_feed {
             feed.fill(&mut self.driver.machine);
         }
@@ -174,6 +179,7 @@ impl ElectionActor {
             self.driver.open_gate(seq);
         }
         let views = &self.views;
+        // `feed_tree` runs right after the step, before any of its effects is carried out.
         let feed_tree = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
         self.driver.step_and_look(input, feed_tree, |event| views.publish(event));
         for line in self.driver.machine.take_warnings() {

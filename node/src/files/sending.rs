@@ -1,14 +1,15 @@
 //! The requests that a node sends to other nodes and to the store, to give them files or to ask which they have.
 //!
-//! Each request has an `Intent`: `Look` only counts copies, `Pair` asks the other node to be the second location of the
-//! files, and `Leave` hands them over.
+//! Suppose that a command has left a large output on this node. The state machine for files decides that a voter should
+//! get a copy, and emits the request `Put`. `Files`, the service around that state machine, carries it out with `put`.
+//! Likewise, `have`, `probe` and `upload` carry out the requests of those names. Here, *upload* means to put any file
+//! into the output store.
 //!
-//! This part of `Files` carries out the state machine's requests `Have`, `Probe`, `Put` and `Upload`. Here, *upload*
-//! means to put any file into the output store.
+//! A request to a node has an `Intent`: `Look` only counts copies, `Pair` asks the other node to be the second location
+//! of the files, and `Leave` hands them over.
 //!
-//! `Files` is the service that copies the files of tasks between nodes, and its state machine decides what to copy.
-//! `self.step(Input::Progressed)` tells that state machine that a transfer is still making progress. `verify` checks
-//! the local copy of a file against its hash.
+//! During a transfer, `Input::Progressed` tells the state machine that the transfer has not stalled. After a failure,
+//! `verify` checks the local file against its hash, in case the fault lies here.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,6 +33,7 @@ impl Files {
         intent: Intent,
     ) -> Result<Vec<FileLocation>, String> {
         if node == self.peers.me {
+            // Ask the local state machine directly. The caller is only a placeholder, because a look pairs no files.
             let caller = FileCaller { node, incarnation: Incarnation(0), is_member: true };
             return self.confirm(caller, files, Intent::Look).await;
         }
@@ -57,7 +59,7 @@ impl Files {
         staying
     }
 
-    /// Sends a file to a voter, part by part.
+    /// Sends a file to a voter, part by part. `age` is the time since the file was written.
     pub(super) async fn put(
         &self,
         voter: NodeId,

@@ -1,23 +1,34 @@
 //! The host of a singleton, or of the durable actors of one kind, for the life of one session.
 //!
-//! Actors are divided into shards, and the hosts of one kind form a *set* whose members hold these shards. A *grant*
-//! gives this host one shard, and its *fence* (fencing token) identifies it. The *driver* is the async code that
-//! carries out the host's orders.
+//! The host is a state machine. It gives *orders*, such as "fetch messages" or "run this batch", and its *driver*, the
+//! async code around it, carries them out and returns the results as inputs.
 //!
-//! Suppose that a client sends a message to a durable actor. The host that holds the actor's shard fetches the message
-//! as part of a *batch*, the waiting messages of one actor, which the revision in its *stamp* identifies. The host has
-//! its driver run the *turns*, one for each message, and then reports their results to the log. Reports that are ready
-//! at the same time share a write.
+//! # A message to a durable actor
 //!
-//! If another host may have tried a batch before, this host first *announces* it to the log. A batch is *suspect* if
-//! two hosts have ended while its first message waited. That message may have crashed them, so suspects run one at a
-//! time. The log accepts or refuses each announcement and report, which is its *verdict*. A *holdover* is a turn that
-//! continues here after the shard has moved to another host.
+//! The actors of one kind are divided into shards, which the cluster grants to the hosts of that kind. Each *grant* is
+//! identified by its *fence* (fencing token). Suppose that a client sends a message to an actor of one of our shards:
 //!
-//! A batch passes through `on_batch`, `begin`, perhaps `announce`, then `run`, `on_ran` and `on_verdict`. When the
-//! cluster *revokes* a grant, it asks this host to give the shard back. The host begins no further batch under it, and
-//! *releases* it in `release_idle_grants` or `release_with_holdovers`. Each `is_on(Bug::…)` is a deliberate bug that
-//! only tests switch on.
+//! 1. `fetch` asks for work. The response lists this host's grants (`on_grant`), and has a *batch* with the waiting
+//!    messages of the actor (`on_batch`). The batch is identified by its *stamp*, the revision at which it became
+//!    ready.
+//! 2. `begin` and `run` order the driver to run the actor's turns, one for each message.
+//! 3. `on_ran` queues a *report* with the results, and `send_reports` writes the queued reports to the log together.
+//! 4. The log accepts or refuses each report. This *verdict* ends the batch (`on_verdict`).
+//!
+//! If the batch is older than the grant, an earlier host may have tried it and crashed. So this host first *announces*
+//! the batch to the log, and runs it only when that is accepted. If two hosts have ended while its first message
+//! waited, the batch is a *suspect*: that message may have crashed them. Suspects run one at a time.
+//!
+//! # Singletons
+//!
+//! A singleton is started when this host gets its grant, and stopped before the grant is released. Each of its batches
+//! is announced, because the announcement also takes the messages out of the mailbox. It reports only its replies.
+//!
+//! # Giving a shard back
+//!
+//! When the cluster *revokes* a grant, the host begins no further batch under it. `release_idle_grants` releases the
+//! grant when its batches have ended. `release_with_holdovers` does so earlier, so that a slow turn does not block the
+//! whole shard. Such a turn continues here as a *holdover*.
 //!
 //! # Invariants
 //!
@@ -48,15 +59,17 @@ use crate::version::Version;
 /// and all its work when the session ends, or when the host [has ended](ActorHost::has_ended).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ActorHost {
+    /// The actor kind. It also names the set of shards of which this host is a member.
     kind: SetId,
     session: SessionId,
     /// The version of the application's actor code on this host.
-    version: u32,
+    code_version: u32,
     /// A lower bound of the cluster version.
-    cluster: Version,
+    cluster_version: Version,
     membership: HostMembership,
     /// The grants that the cluster has last reported, from which the changes of the next response are computed.
     seen: Grants,
+    /// The grants that have not ended, with this host's progress in releasing them.
     grants: BTreeMap<Fence, HostedGrant>,
     /// The batches in progress.
     batches: BTreeMap<BatchId, HostedBatch>,
@@ -116,6 +129,7 @@ enum GrantStage {
     Released,
 }
 
+/// The state of this host in the set of shards. A draining member gives up its shards, and then leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum HostMembership {
     Member,
@@ -130,8 +144,8 @@ impl ActorHost {
         Self {
             kind,
             session,
-            version,
-            cluster: Version::V6,
+            code_version: version,
+            cluster_version: Version::V6,
             membership: HostMembership::Member,
             seen: Grants::default(),
             grants: BTreeMap::new(),
@@ -152,6 +166,7 @@ impl ActorHost {
     /// Handles one input.
     pub fn step(&mut self, input: HostInput) {
         match input {
+            // The response to a fetch. `holding` lists all grants of this host, and `seen` turns it into changes.
             HostInput::Mail(Mail { holding, batches }) => {
                 self.is_fetching = false;
                 self.seen.update(&holding).into_iter().for_each(|event| self.on_grant(event));
@@ -160,7 +175,7 @@ impl ActorHost {
             HostInput::Left => self.membership = HostMembership::Left,
             HostInput::Draining if self.membership == HostMembership::Left => {}
             HostInput::Draining => self.membership = HostMembership::Draining,
-            HostInput::Version(version) => self.cluster = version,
+            HostInput::Version(version) => self.cluster_version = version,
             HostInput::Started(fence) => {
                 self.starting.take_if(|starting| *starting == fence);
                 // A batch that arrived while the singleton was starting has not been announced yet.
@@ -168,8 +183,10 @@ impl ActorHost {
                     self.announce(id);
                 }
             }
+            // Messages that a singleton has taken are lost if it fails, so it takes only as many as it can handle soon.
             HostInput::Capacity(messages) => self.capacity = messages.max(1),
             HostInput::Ran { fence, stamp, turns } => self.on_ran((fence, stamp), turns),
+            // The singleton has answered a call.
             HostInput::Reply(fence, id, result) => {
                 let work = HostWork::Reply(id, storable(result));
                 self.unsent.push_back(HostReport { key: "".into(), fence, stamp: NO_STAMP, work });
@@ -179,6 +196,7 @@ impl ActorHost {
                     self.on_verdict(id, is_accepted);
                 }
             }
+            // The singleton has failed or is stopping itself.
             HostInput::Ending(fence) => self.on_end(fence, GrantStage::Stopping),
             HostInput::Stopped(fence) => self.on_end(fence, GrantStage::Stopped),
         }
@@ -216,6 +234,7 @@ impl ActorHost {
     fn on_grant(&mut self, event: GrantEvent) {
         match event {
             GrantEvent::Granted(grant) => {
+                // A grant that arrives already revoked has no work to stop, so it only needs its release.
                 let stage = if grant.is_revoked { GrantStage::Stopped } else { GrantStage::Working };
                 self.grants.insert(grant.fence, HostedGrant { newest: Revision(0), stage });
                 if self.is_singleton() && stage == GrantStage::Working {
@@ -256,6 +275,8 @@ impl ActorHost {
         }
     }
 
+    /// Runs a batch immediately if that is safe, and otherwise announces it first. A batch that this host must not run
+    /// is dropped, and its messages stay in the log.
     fn begin(&mut self, batch: MessageBatch) {
         let id @ (fence, stamp) = (batch.fence, batch.stamp);
         if self.grants.get(&fence).is_none_or(|grant| grant.stage != GrantStage::Working)
@@ -271,6 +292,7 @@ impl ActorHost {
         if !self.is_singleton() && Fence::from(stamp) > fence {
             return self.run(batch);
         }
+        // The announcement waits while the singleton is starting, or while another suspect is in progress.
         let must_wait = self.starting == Some(fence) || (batch.is_suspect && !self.suspects.is_empty());
         self.suspects.extend(batch.is_suspect.then_some(id));
         self.batches.insert(id, HostedBatch::Announced(batch));
@@ -282,7 +304,7 @@ impl ActorHost {
     /// Returns true if a batch must wait for a host with newer code. It would fail here, and its first message has no
     /// caller to receive the error.
     fn needs_newer_code(&self, MessageBatch { state, messages, .. }: &MessageBatch) -> bool {
-        state.as_ref().is_some_and(|state| state.version > self.version)
+        state.as_ref().is_some_and(|state| state.version > self.code_version)
             && messages.first().is_some_and(|first| !first.is_call)
     }
 
@@ -306,6 +328,8 @@ impl ActorHost {
         self.orders.push_back(HostOrder::Run(batch));
     }
 
+    /// Handles the end of a batch's run. A durable actor's results are queued as a report, and its next batch may
+    /// begin. For a singleton, `turns` is `None`, and the batch ends here.
     fn on_ran(&mut self, id @ (fence, stamp): BatchId, turns: Option<HostWork>) {
         if let (Some(HostedBatch::Running(key)), Some(turns)) = (self.batches.remove(&id), turns) {
             self.batches.insert(id, HostedBatch::Reported);
@@ -371,7 +395,8 @@ impl ActorHost {
 
     /// Releases the revoked grants whose only work is turns that still run.
     fn release_with_holdovers(&mut self) {
-        if self.is_singleton() || self.cluster < Version::V8 {
+        // Holdovers exist only for durable actors, and only since cluster version 8.
+        if self.is_singleton() || self.cluster_version < Version::V8 {
             return;
         }
         for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == GrantStage::Revoked) {
@@ -391,7 +416,8 @@ impl ActorHost {
         }
     }
 
-    /// Takes the next steps for the revoked grants that have no batch in progress.
+    /// Releases the revoked grants that have no batch in progress. A singleton is first told to stop, and its grant is
+    /// released in a later call, when it has stopped.
     fn release_idle_grants(&mut self) {
         let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
         // A write in flight may carry replies of the singleton, which must be in the log before the release.

@@ -1,15 +1,17 @@
-//! The explanation of why tasks wait. The master asks the filter, which accepts or refuses a worker for a task, about
-//! every worker and reports the reasons, without making any decision.
+//! Explains why tasks wait, for example for `tenure explain`. It makes no decision.
 //!
-//! For example, the result for one task may be that three workers lack its handler, and that a fourth has no free slot
-//! until a certain task ends. A *hold* is a reason that does not depend on a worker, such as the limit of the task's
-//! job.
+//! For one task, the result may be that three workers lack its handler, and that a fourth has no free slot until a
+//! certain task ends. Such a result, a `TaskWait`, has two parts:
 //!
-//! `explain` calls `judge_workers` and `with_own_holds` for each task. The filter gets a `PlacementRequest`, which
-//! combines the task's class, the tasks that the scheduler treats alike, with its `Blame`, the record of where such
-//! tasks have failed. It returns an `Unfit` as the reason for a rejection. A `WaitEnd` says when a reason will end: at
-//! a time, or after certain tasks (*blockers*) have ended. A task has *collected* its resources when its earmark at a
-//! worker covers its whole request.
+//! * `judge_workers` finds the reason why each worker cannot take the task, an `Unfit`. It asks the same *filter* that
+//!   a real placement asks (`Candidates::admit`), so the explanation agrees with the master's decisions.
+//! * `with_own_holds` lists the *holds*, the reasons that depend on no worker, such as the limit of the task's job.
+//!
+//! Where possible, a reason has a `WaitEnd`, which says that it ends at a time, or when certain tasks (*blockers*) have
+//! ended.
+//!
+//! The filter judges a task by its *class*: its requirements and the other facts that tasks which are treated alike
+//! have in common.
 
 use std::cell::LazyCell;
 
@@ -25,7 +27,9 @@ use crate::types::{Nanos, TaskId};
 use crate::waits::{Blocker, HoldCode, PendingTask, TaskHold, TaskWait, Unfit, WaitEnd};
 
 impl Master {
+    /// Returns the reasons why each of these tasks waits. A task comes with the holds that the replicated state knows.
     pub(super) fn explain(&mut self, now: Nanos, tasks: Vec<PendingTask>) -> Vec<TaskWait> {
+        // Prepare the workers as a placement would. Their resources are indexed only once a task asks for some.
         let time = self.clock.time(now);
         if tasks.iter().any(|pending| pending.task.options.resources().is_some()) {
             self.workers.index_resources();
@@ -35,15 +39,19 @@ impl Master {
         let mut candidates = Candidates::new(cluster);
         // This places nothing. It only closes the workers that are set aside for tasks that may have killed workers.
         placement::isolate(cluster, &mut candidates, 0);
-        // A job reserves places under its limit for larger members. That depends on the order of its members, so only a
-        // dry run of a placement can find these places.
+
+        // A job that may start only a few more members can reserve that capacity for members that need more resources.
+        // `kept_places` maps each such job to one of these larger members. This depends on the order of the members, so
+        // it takes a dry run of a placement, which is made only if a task below needs it.
         let kept_places =
             LazyCell::new(|| placement::place(cluster, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
+
         let explain = |PendingTask { task, holds }| {
             let class = cluster.live_tasks.class_of(&task, time);
             let time_limit = class.to_ref().requirements.time_limit(&task.spec);
             let mut wait = judge_workers(task.id, TaskClassRef { time_limit, ..class.to_ref() }, &mut candidates);
             wait.holds = with_own_holds(holds, task.id, class.to_ref(), cluster);
+            // If nothing else keeps the task from starting, its job may be waiting for a larger member.
             if wait.may_start()
                 && let Some(&(larger, requirements)) =
                     class.to_ref().requirements.job.and_then(|job| kept_places.get(&job))
@@ -60,8 +68,11 @@ impl Master {
 /// Asks the filter about every worker, and groups the workers by the reason for which they are rejected.
 fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidates<'_>) -> TaskWait {
     let (workers, requirements) = (candidates.cluster_view().workers, class.requirements);
-    // `unserved` is the fallback if no worker can run the task at all. `collecting` applies only at the worker where
-    // the task's earmark has collected all its resources. `ordinary` applies at all other workers.
+
+    // Build the requests for the filter. Each combines the class with a `Blame`, the record of where such tasks have
+    // failed. `collecting` is for the worker at which the task's earmark has collected all its resources, if there is
+    // one, and `ordinary` is for all other workers. `unserved` replaces `ordinary` if no worker can run the task at
+    // all.
     let unserved = PlacementRequest {
         class,
         blame: Blame::unserved(class, candidates.cluster_view()),
@@ -71,22 +82,29 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
         PlacementRequest::new(class, None, candidates).unwrap_or(unserved),
         PlacementRequest::collecting(id, requirements, candidates),
     );
-    let collected = workers.collected().find(|(_, task)| task.id == id).map(|(node, _)| node);
+    let worker_with_resources = workers.collected().find(|(_, task)| task.id == id).map(|(node, _)| node);
     let earmarked = workers.earmarks().workers_of(id).to_vec();
     let mut wait = TaskWait::new(id, requirements.kind.clone());
     (wait.is_from_master, wait.earmarked) = (true, earmarked);
+
+    // Put each worker that has a session into the group of its reason. The reason is `None` if it could take the task.
     for (&node, worker) in workers.iter() {
         let Some(offer) = worker.session.as_ref().map(|session| &session.offer) else { continue };
-        let request = if collected == Some(node) { &collecting } else { &ordinary };
+        let request = if worker_with_resources == Some(node) { &collecting } else { &ordinary };
         let unfit = candidates.admit(request, node).err().filter(|it| it.is_never() || !is_on(Bug::WaitsWithoutReason));
         let group = wait.group(unfit, requirements);
         // `add` returns an entry if the group lists this worker as an example. Only such workers get details.
         if let (Some(example), Some(unfit)) = (group.add(node, offer), unfit) {
             example.end = candidates.end_of(unfit, id, request, node);
+            // This task (`AVOIDED`) or similar ones (`FAILING`) have failed there, so name the GPUs that it may not
+            // use.
             if matches!(unfit, Unfit::AVOIDED | Unfit::FAILING) {
                 example.gpus = request.blame.barred_gpus(candidates.examine(node));
             }
         }
+        // The group reports the largest amounts that one of its workers has for the task. If attempts hold the
+        // resources, that is the free part. If waiting parents hold them, it is the part that becomes free without
+        // them. Otherwise it is the worker's whole offer.
         match unfit {
             Some(Unfit::IN_USE) => group.note_amounts(requirements, &candidates.examine(node).free),
             Some(Unfit::PARENTS) => group.note_amounts(requirements, &offer.attainable()),
@@ -104,6 +122,7 @@ fn with_own_holds(
     cluster: ClusterView<'_>,
 ) -> Vec<TaskHold> {
     let ClusterView { live_tasks, workers, now, .. } = cluster;
+    // If a grant of the task is already in flight through the log, no other reason applies.
     if live_tasks.reserved_for(id).is_some() {
         return vec![TaskHold::new(HoldCode::STARTING)];
     }
@@ -113,6 +132,7 @@ fn with_own_holds(
     let due = take(HoldCode::NOT_DUE).and_then(|hold| hold.end.time).max(live_tasks.due_at(id));
     let is_job_full = take(HoldCode::JOB).is_some() || !live_tasks.job_room().has(class.requirements.job);
     if is_job_full {
+        // The task waits for the running members of its job. A worker's `ledger` lists its attempts.
         let all = workers.values().flat_map(|worker| worker.ledger.iter());
         let members = all.filter(|holding| class.requirements.job.is_some_and(|job| holding.is_member_of(job)));
         holds.push(TaskHold::until(HoldCode::JOB, WaitEnd::after(members.filter_map(LedgerEntry::blocker))));
@@ -120,6 +140,7 @@ fn with_own_holds(
     if due > Some(now) {
         holds.push(TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(due)));
     }
+    // The task may have killed workers, so it waits for a worker on which nothing else is starting.
     if class.is_isolated {
         holds.push(TaskHold::until(HoldCode::SUSPECT, WaitEnd::at(live_tasks.avoidance_end(id, now))));
     }

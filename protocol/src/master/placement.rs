@@ -1,27 +1,28 @@
 //! Placement: one pass over the ready tasks that chooses a worker for as many of them as possible.
 //!
-//! [`place`] takes the tasks from `order`, finds a worker for each with a [`WorkerSearch`], and returns the grants and
-//! earmarks as a [`PlacementPlan`].
+//! The master calls [`place`] when a task may be able to start, for example because a slot has become free. The result
+//! is a [`PlacementPlan`] with the grants to propose. The main loop repeats three steps:
 //!
-//! A *task class* is a set of ready tasks that can be treated alike. A *suspect* is a task under which several workers
-//! have died, and its *trial* is the first part of its next run, during which another death is blamed on it. The
-//! *depth* of a task is its nesting level. An *earmark* reserves free resources of a worker for a large waiting task,
-//! until enough have been *collected*. To *backfill* is to use earmarked resources and finish before their owner needs
-//! them. *Rivals* are tasks of different submitters or tenants.
+//! 1. Take the next task from `PlacementOrder`. It merges one queue for each *task class*, a set of ready tasks that
+//!    can be treated alike. Among *rivals*, which are tasks of different submitters or tenants, it uses `FairShares`
+//!    (the usage of each rival in this pass) and `FairTurns` (whose turn it is, remembered across passes).
+//! 2. Find a worker with a [`WorkerSearch`]. It looks at `Candidates`: the workers that may get tasks, less what this
+//!    pass has granted. `candidates.jobs` counts how many more members each job may start; these are the job's
+//!    *places*.
+//! 3. Grant the task. If it has found no worker, *close* its queue, which then yields no more tasks in this pass.
 //!
-//! A pass works with these parts:
+//! Resources complicate that loop. Suppose that a task with 8 CPUs finds no worker, and a later task with 1 CPU would
+//! fit. If such tasks always overtook the large one, it would starve. So `Overtaking` remembers the large task, and
+//! gives it an *earmark* at the worker that the small task has picked. The earmark *collects* that worker's resources
+//! as they become free. Another task may still *backfill*: it may use these resources if it does not delay the large
+//! task.
 //!
-//! * `Candidates` has the workers that may get tasks, less what this pass has granted. Its field `jobs` counts how many
-//!   more members each job may start; these are the job's *places*.
-//! * `PlacementOrder` merges the queues of the task classes, and yields the next task. A *closed* queue yields no more
-//!   tasks in this pass.
-//! * `FairShares` and `FairTurns` decide that order among rivals and priorities. The shares last for one pass, and the
-//!   turns for as long as this node is master.
-//! * `Overtaking` remembers the tasks that have found no worker, and makes earmarks for them, so that smaller tasks
-//!   cannot keep taking their resources.
+//! The other entry points follow `place` in this file:
 //!
-//! There are two further entry points: `place_earmarked` for the tasks that have collected their resources, and
-//! `place_incoming` for tasks that are granted in the same log entry that records them.
+//! * `place_earmarked` grants the tasks that have collected their resources.
+//! * `place_incoming` grants tasks in the same log entry that records them.
+//! * `isolate` places *suspects*, the tasks under which several workers have died. A suspect's *trial* is the first
+//!   part of its next run, during which another death is blamed on it.
 //!
 //! # Invariants
 //!
@@ -30,7 +31,7 @@
 //! * Prefetching is one exception: a worker that prefetches gets tasks for which no equally good worker has a free
 //!   slot. No task is prefetched ahead of a task that must wait for a slot (D44 in `docs/internals/rules.md`).
 //! * Failure hooks are the other exception: they may start out of turn or beyond the slots; see [`hooks`].
-//! * A worker at which parents wait gets a limited number of tasks of each depth; see `filter`.
+//! * A worker at which parents wait gets a limited number of tasks of each nesting depth; see `filter`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, the submitter with the smallest
 //!   share goes first, with the oldest task of its tenant with the smallest share. Neither prefetching nor a grant at
 //!   submission is used when submitters or tenants compete for a slot.
@@ -79,7 +80,7 @@ pub(super) struct TaskPlacement {
 }
 
 impl TaskPlacement {
-    /// Takes a slot of a worker for a task.
+    /// Deducts a task from `candidates`: a place in its job, and the GPUs, the slot and the resources of the worker.
     fn take<'a>(
         candidates: &mut Candidates<'a>,
         node: NodeId,
@@ -104,7 +105,9 @@ impl TaskPlacement {
 #[derive(Default)]
 pub(super) struct PlacementPlan<'a> {
     pub(super) placements: Vec<TaskPlacement>,
+    /// The new earmarks, each with the resources that it reserves from the start.
     pub(super) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
+    /// The jobs whose remaining places are reserved for larger members. Explanations of waits report them.
     pub(super) kept_places: KeptPlaces<'a>,
 }
 
@@ -124,6 +127,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
 
     // Suspects go first, because each needs a worker at which nothing else is starting.
     let mut placements = isolate(cluster, &mut candidates, limit);
+    // No task is prefetched while a suspect waits for such a worker.
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
 
     // Merge the queues of the ready tasks into one order.
@@ -156,7 +160,8 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
             continue;
         }
 
-        // A task that may backfill needs a search that knows its time limit.
+        // Whether a task may backfill at a worker depends on its time limit, so its search must know that limit.
+        // `may_cover` is false if certainly no worker has enough resources to lend.
         let may_backfill = cluster.live_tasks.has_time_limits()
             && !next.class.requirements.resources.is_empty()
             && candidates.may_cover(next.class.requirements);
@@ -165,7 +170,8 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
             searches.adapt(next.search, next.class);
         }
 
-        // Pick a worker, and pick again whenever a larger task earmarks the chosen one.
+        // Pick a worker. `prevent` returns true if this task would overtake a larger one there. The larger task has
+        // then earmarked that worker, so pick again.
         let mut search = searches.get(next.search, &mut candidates);
         let mut pick_worker = |candidates: &mut Candidates<'_>| {
             pick(search.as_mut()?, next.task, || order.rivals_of(next.class.requirements), candidates)
@@ -173,7 +179,8 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
         let mut chosen_worker = pick_worker(&mut candidates);
         let first_pick_succeeded = chosen_worker.is_some();
         while chosen_worker.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
-            // An earmark for the oldest task uses up its turn.
+            // Every few grants, it is the turn of the oldest task, whatever its priority. `count` advances towards that
+            // turn, or past it. Here the turn is used up by an earmark instead of a grant.
             if order.has_mixed_priorities() && turns.is_for_the_oldest() {
                 turns.count();
             }
@@ -199,10 +206,12 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 turns.take(next.class.requirements);
             }
         } else {
-            // Only the first task of a search that finds no worker may make an earmark.
+            // Remember this task, so that it makes an earmark if a smaller one tries to overtake it. Only the first
+            // task of a search that finds no worker may do so.
             if !order.has_skipped(next.search) {
                 overtaking.pass(next);
             }
+            // Skip to the next task of this queue with a shorter time limit, or give up on the queue.
             if may_backfill && candidates.jobs.has(next.class.requirements.job) {
                 order.skip(next, cluster.live_tasks);
             } else {
@@ -253,6 +262,8 @@ fn ready_queues<'a>(
     candidates: &mut Candidates<'a>,
     turns: &mut FairTurns,
 ) -> (Vec<ReadyQueue<'a>>, WorkerSearches<'a>) {
+    // Look up only the task classes that the workers with room could run, beginning at the tenant at which the previous
+    // pass has stopped.
     let ready = candidates.cluster_view().live_tasks.ready(&candidates.sample_offers(), turns.begin());
     let (class_count, _) = ready.size_hint();
     let (mut queues, mut searches, mut search_number) =
@@ -268,7 +279,8 @@ fn ready_queues<'a>(
         let is_like_previous = previous.is_some_and(|previous| previous.requirements.is_like(class.requirements));
         let is_same_tenant =
             || previous.is_some_and(|previous| previous.requirements.tenant == class.requirements.tenant);
-        // Tasks with and without an attempt are two separate lists, and each can have too many tenants.
+        // The tasks that have had an attempt (`Returned`) form a separate list, which can have too many tenants of its
+        // own.
         let is_new_list = !has_seen_returned && matches!(tasks, ReadyTasks::Returned(_));
         has_seen_returned |= is_new_list;
         tenants_in_a_row =
@@ -303,6 +315,7 @@ pub(super) fn place_earmarked(cluster: ClusterView<'_>, limit: usize) -> Vec<Tas
     // A task may have collected them at two workers.
     let collected: BTreeMap<_, _> = cluster.workers.collected().map(|(node, task)| (task.id, (node, task))).collect();
     let mut candidates = Candidates::new(cluster);
+    // No suspect is placed here, but the workers that are reserved for suspects get nothing.
     isolate(cluster, &mut candidates, 0);
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, priority, requirements })| {
         let may_start = cluster.live_tasks.is_ready(task) && candidates.jobs.has(requirements.job);
@@ -324,6 +337,8 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
     isolate(cluster, &mut candidates, 0);
     // A worker whose slots are divided among task types gets no task at submission.
     candidates.skips_shared = true;
+
+    // Handle consecutive tasks with equal requirements together. `indexes` are their positions in `incoming`.
     let (mut searches, mut indexes) = (BTreeMap::new(), 0..0);
     for run in incoming.chunk_by(|task, next| task.requirements == next.requirements) {
         let requirements = &run[0].requirements;
@@ -331,6 +346,7 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
         if cluster.live_tasks.has_ready(requirements) || cluster.live_tasks.pauses().is_paused(&requirements.kind) {
             continue;
         }
+        // Tasks share a search if the same workers suit them, which includes the failures that they must avoid.
         let search_key =
             (&requirements.kind, &requirements.labels, requirements.is_last_try, cluster.faults.blamed(requirements));
         let search = searches
@@ -373,20 +389,22 @@ pub(super) fn isolate<'a>(
     for item in cluster.live_tasks.suspects().iter().filter_map(|&task| cluster.live_tasks.item(task)) {
         let (node, since) = match item.stage {
             LiveStage::Granted(grant, _) => (grant.node, grant.since),
+            // The grant is still in flight through the log.
             LiveStage::Reserved(node) => (node, cluster.now),
             LiveStage::Waiting(_) | LiveStage::Ready(_) => continue,
         };
-        let trial = trial(item.task.failure_history.as_deref());
-        if since + trial <= cluster.now || !on_trial.insert(node) {
+        let trial_length = trial(item.task.failure_history.as_deref());
+        if since + trial_length <= cluster.now || !on_trial.insert(node) {
             continue;
         }
+        // The worker gets no other suspect for the whole trial.
         let trial_for = |span| Trial { suspect: item.task.id, until: Some(since + span) };
-        candidates.close_to_suspects(node, trial_for(trial));
-        // The worker stays closed for at most `TIMEOUT`. If the trial is longer, other tasks may then start there,
-        // because they will soon have run long enough to be ruled out as the cause.
-        if workers_to_close > 0 && since + trial.min(TIMEOUT) > cluster.now {
+        candidates.close_to_suspects(node, trial_for(trial_length));
+        // It is closed to all other tasks for at most `TIMEOUT`. If the trial is longer, other tasks may then start
+        // there, because they will soon have run long enough to be ruled out as the cause.
+        if workers_to_close > 0 && since + trial_length.min(TIMEOUT) > cluster.now {
             workers_to_close -= 1;
-            candidates.close(node, trial_for(trial.min(TIMEOUT)));
+            candidates.close(node, trial_for(trial_length.min(TIMEOUT)));
         }
     }
     // Then close a worker for each waiting suspect, and place the suspect if nothing has just begun there.

@@ -68,8 +68,11 @@ impl Workers {
 
     /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
+        // Whatever the input is, first let the external workers handle their deadlines that have passed.
         let due: Vec<NodeId> = self.deadlines.range(..=(now, NodeId(u64::MAX))).map(|&(_, id)| id).collect();
         due.into_iter().for_each(|id| self.step_outside(now, id, effects, |_| Input::Tick));
+
+        // Only masters send messages to workers.
         if let Input::Message { from, message } | Input::Outside(_, OutsideInput::Message { from, message }) = &input {
             self.masters.insert(*from);
             // A link reports that it is writable only after it has refused a message. If it has accepted all repeated
@@ -78,11 +81,14 @@ impl Workers {
                 self.send_unsent(now, 0, effects);
             }
         }
+
+        // Route the input. It has an `owner` if it is about an attempt of an external worker.
         let owner = input.fence().and_then(|fence| self.started.get(&fence).copied());
         match (input, owner) {
             (Input::Unsent { message, sender }, _) => drop(self.unsent.insert((message, sender))),
             (Input::Writable, _) => self.send_unsent(now, DATA_WINDOW, effects),
             (Input::Outside(address, input), _) => self.on_outside(now, address, input, effects),
+            // The external program has had the attempt for the time `ran`, so its time limit starts to count.
             (Input::Began { fence, ran }, Some((address, _, limit))) => {
                 self.step_if_same_stay(now, address, effects, |worker| {
                     worker.machine.limit(now, fence, limit, ran);
@@ -97,6 +103,7 @@ impl Workers {
             }
             (input, None) => self.step_own(now, input, effects),
         }
+
         if self.owes_drained && self.outside.is_empty() {
             self.owes_drained = false;
             effects.publish.push(Event::Drained);
@@ -168,7 +175,9 @@ impl Workers {
         };
         let had_session = self.own.session().is_some();
         self.own.step(now, input, effects);
-        // The master may take the attempts of external workers back, too, because their node seems to be dead.
+        // If the node has lost its own session, the master may also take back the attempts of external workers, because
+        // their node seems to be dead. As `interrupted` attempts, they are handed back after the next welcome, so that
+        // no worker's death is counted against their tasks.
         if had_session && self.own.session().is_none() {
             self.started.iter().for_each(|(&fence, &(_, task, _))| self.own.interrupted.add(task, fence));
         }
@@ -183,9 +192,11 @@ impl Workers {
         }
     }
 
+    /// Handles an input that names an external worker.
     fn on_outside(&mut self, now: Nanos, address: Address, input: OutsideInput, effects: &mut Effects) {
         match input {
             OutsideInput::Register(new) => self.register(now, address, *new, effects),
+            // The worker's program has sent the heartbeat with this number.
             OutsideInput::Heard(number) => self.step_if_same_stay(now, address, effects, |worker| {
                 worker.hear(now, number);
                 Input::Tick
@@ -198,6 +209,7 @@ impl Workers {
                 worker.machine.prefetch.allow(now);
                 Input::Tick
             }),
+            // From here on, the worker takes only the tasks that waiting parents may need.
             OutsideInput::Close => self.step_if_same_stay(now, address, effects, |worker| {
                 worker.machine.close(now);
                 Input::Tick
@@ -209,6 +221,8 @@ impl Workers {
         }
     }
 
+    /// Begins the stay of an external worker. It is refused while an earlier stay still has work here, or while the
+    /// node shuts down.
     fn register(&mut self, now: Nanos, address: Address, new: WorkerRegistration, effects: &mut Effects) {
         let id = address.worker;
         // The worker has left this node and come back, so its earlier stay is over.
@@ -219,10 +233,10 @@ impl Workers {
         if is_here || self.is_leaving {
             return effects.publish.push(Event::Outside(address, ExternalWorkerEvent::Ended(Some(Refused::Busy))));
         }
-        // Only the events after this position come from the new worker.
-        let known = effects.publish.len();
+        // Only the events from this position on come from the new worker.
+        let first_new_event = effects.publish.len();
         self.outside.insert(id, OutsideWorker::new(&self.own, address, new, now, effects));
-        self.note_starts(&effects.publish[known..]);
+        self.note_starts(&effects.publish[first_new_event..]);
         self.step_outside(now, id, effects, |_| Input::Tick);
     }
 
@@ -249,18 +263,20 @@ impl Workers {
     ) {
         let Some(worker) = self.outside.get_mut(&id) else { return };
         self.deadlines.remove(&(worker.next_deadline(), id));
-        let (input, known) = (prepare(worker), effects.publish.len());
+        let (input, first_new_event) = (prepare(worker), effects.publish.len());
+        // The link to this master may have come up before the external worker was told about such links.
         if let Input::Message { from, .. } = &input
             && self.own.has_link(*from)
         {
             worker.machine.note_link(*from);
         }
-        if worker.step(now, input, effects) {
+        let is_alive = worker.step(now, input, effects);
+        if is_alive {
             self.deadlines.insert((worker.next_deadline(), id));
         } else {
             self.end(id, effects);
         }
-        self.note_starts(&effects.publish[known..]);
+        self.note_starts(&effects.publish[first_new_event..]);
     }
 
     /// Records in `started` the attempts that these events tell external workers to start.

@@ -261,6 +261,8 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         // The step's writes are newer than effects on the same keys that the handler has added before it, so those are
         // dropped.
         active.cx.effects().supersede(&record.written);
+
+        // Convert the stored outcome into the value or the error that the handler gets.
         match active.wait_for_outcome(record).await.outcome {
             Some(StepOutcome::Value(value)) => match decode::<T>(&value) {
                 Ok(decoded) => {
@@ -279,6 +281,8 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         let Self { cx, code, undo, tries, is_patch, .. } = self;
         let fence = cx.fence();
         hand_over_if_draining(active).await;
+
+        // Before the code runs, record the step's undo task, if it has one.
         if let Some(undo) = undo {
             let by = Box::new(active.value_or_halt(undo).await);
             active.send(StepAction::Undo { fence, by }).await;
@@ -287,6 +291,9 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             // `blame` records it as the step that is responsible if the attempt fails.
             blame(cx, &active.name).await;
         }
+
+        // Run the code with a context of its own, `step`. The flag `began_code` lets the attempt notice if the handler
+        // drops this step in the middle of its code.
         await_lease(active).await;
         active.began_code.get_or_init(|| ());
         let (step, began) = (cx.journal().add_context(cx.once_key_of(&active.name)), Instant::now());
@@ -297,8 +304,10 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         // Effects that the code adds through the task's context belong to this step, too.
         let returned = cx.effects().divert(&step.effects, running).await.map(encode);
         let (took, effects) = (began.elapsed(), step.effects().take());
-        // The outer result comes from the code, and the inner result from encoding its value.
+
+        // Store the outcome. The outer result comes from the code, and the inner result from encoding its value.
         match returned {
+            // The action that stores the answer of `patched` depends on the cluster version.
             Ok(Ok(value)) if is_patch => {
                 active.send(compat::steps::patch(cx.client(), fence, value.into()).await).await
             }
@@ -309,6 +318,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
                 record.written = written;
                 record
             }
+            // The value cannot be stored, which ends the attempt.
             Ok(Err(error)) => active.refuse_outcome(error).await,
             Err(error) => {
                 handle_failed_try(active, error, tries, failed_tries.unwrap_or(0).saturating_add(1), took).await
@@ -343,6 +353,7 @@ where
 async fn hand_over_if_draining(active: &ActiveStep<'_>) {
     let (cx, journal) = (active.cx, active.cx.journal());
     let is_draining = journal.is_draining() || cx.lease().is_some_and(|lease| lease.is_leaving);
+    // `may_repeat` is false for a task that runs at most once, which cannot continue elsewhere.
     if is_draining
         && cx.may_repeat
         && let Some(ended) = journal.last_ended()
@@ -386,6 +397,7 @@ async fn handle_failed_try(
     number: u32,
     took: Duration,
 ) -> StepRecord {
+    // A suspension ends the attempt. So does a retryable error if the step has no retries of its own.
     if error.suspension().is_some() || (error.is_retryable() && tries.is_none()) {
         return active.halt(error).await;
     }
@@ -398,12 +410,14 @@ async fn handle_failed_try(
     if error.fault() == ErrorCause::Rule && is_in_workflow(active.cx) {
         return active.halt(error.caused_by(ErrorCause::Outcome).at(&active.name)).await;
     }
+
+    // Store the error as the step's outcome if no retry follows, and otherwise store the delay before the retry.
     let (fence, message) = (active.cx.fence(), error.message().chars().take(MESSAGE_MAX).collect::<String>());
     let Some(pause) = tries.and_then(|tries| tries.pause_after(number, &error)) else {
         return active.send(StepAction::Fail { fence, message, took }).await;
     };
     active.send(StepAction::Retry { fence, tries: number, message, pause }).await;
-    // The code is an `FnOnce`, so the next try needs a new attempt.
+    // The code is an `FnOnce`, so the next try needs a new attempt, for which a `Deferred` step waits.
     active.park(StepPhase::Deferred).await
 }
 

@@ -9,7 +9,8 @@
 //! client has acknowledged, and then the retained records. Done and cancelled tasks may move to the `archive` instead.
 //!
 //! `expire_one` handles the end of a retention period, and `evict_early` evicts. A *follower* of a task is a task that
-//! depends on it. A *team* consists of the task types that begin with a prefix that has a quota of its own.
+//! depends on it. A *team* consists of the task types that begin with a prefix that has a quota of its own. The
+//! parameter `others` is always the size of all data but tasks, in bytes.
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_PER_COMMAND, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
@@ -22,6 +23,7 @@ use crate::{Options, TaskStage};
 impl Tasks {
     /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
     /// some followers have not been told yet that their task has finished. Telling them needs the record of that task.
+    /// `pressure` has the facts on which eviction depends.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
         let first = self.queues.expiring().get_min();
         let Some(&(_, id)) = first.filter(|(end, _)| *end <= time && !self.plans.has_untold_followers()) else {
@@ -34,15 +36,15 @@ impl Tasks {
         if may_be_needed && self.may_retain_for_replay(&self.records[&id].record()) {
             self.retain_for_replay(id);
         } else {
-            // If this task is a replay, the followers of the task that it has replayed may still need its record.
+            // If this task is a replay, the followers of the task that it has replayed may still need its record, and
+            // `pin_replay` then keeps it. Otherwise the record is deleted, or moves to the archive.
             self.pin_replay(id);
             self.remove_expired(id, pressure);
         }
         true
     }
 
-    /// Returns the task whose record must be evicted next, if any. `others` is the size of all data but tasks, in
-    /// bytes.
+    /// Returns the task whose record must be evicted next, if any.
     ///
     /// Acknowledged results are evicted once half of the quota is in use, but the records of dead tasks only at three
     /// quarters. So a flood of results does not displace last night's failures.
@@ -50,6 +52,7 @@ impl Tasks {
         if self.version >= Version::V11 && !self.prefix_quotas.is_empty() {
             return self.next_to_evict_by_team(quota, others);
         }
+        // Without teams, each class has a single queue. `next_acknowledged` checks the threshold of its class.
         let retained = self.queues.first_retained().filter(|_| self.must_evict_dead(quota, others));
         self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Eviction))
     }
@@ -69,6 +72,8 @@ impl Tasks {
         None
     }
 
+    /// Returns true if all data, including the records that are retained for replay, exceeds three quarters of the
+    /// quota.
     fn must_evict_dead(&self, quota: Quota, others: u64) -> bool {
         self.bytes() + self.retained_bytes() + others > quota.0 / 4 * 3
     }
@@ -138,7 +143,9 @@ impl Tasks {
     /// Marks a record as retained for replay. It then counts against no quota, and its idempotency key is free for a
     /// new task. An alias lets a search by that key still find this task.
     fn retain_for_replay(&mut self, id: TaskId) {
+        // The flag postpones the record's expiry, so `requeue` also updates its position in the queue.
         self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
+        // The data that is attached to the task stops counting against the quota of its prefix, too.
         self.forget_attachments(id);
         let record = self.records[&id].clone().into_record();
         self.lineages.add_alias(&record);

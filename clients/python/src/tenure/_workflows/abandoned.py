@@ -58,19 +58,23 @@ class AbandonedWaits:
     def note_cancelled(self, name: str) -> None:
         """Record the wait with this name as cancelled, if it has begun and the cluster can take it back."""
         record = self._records.get(name)
-        # Cluster version 11 sets `can_withdraw`. In version 10, the first that numbers the ends of steps, `cluster.py`
-        # imitates the withdrawal of a wait that lists its sources in `of`. Older clusters allow neither.
+        # Since cluster version 11, the record says whether the wait can be withdrawn. In version 10, which is
+        # recognised by the numbers that it gives to the ends of steps, this client can imitate a withdrawal
+        # (`cluster.py`). It does so only for a wait that lists its sources, such as signals and timers, in the field
+        # `of`. Older clusters allow no withdrawal.
         if record and (record.get("can_withdraw") or (record.get("of") and self._records.has_end_numbers)):
             self._cancelled.append(name)
 
     def withdraw(self) -> None:
         """Withdraw all abandoned waits. This blocks, and each attempt can repeat it."""
+        # First the waits that this attempt has cancelled, and then the unreceived waits that it has not reached.
         self.withdraw_cancelled()
         with self._lock:
             for name in sorted(self._records.unreceived - self._operations.names):
                 self._withdraw(name, is_cancelled=False)
 
     def withdraw_cancelled(self) -> None:
+        """Withdraw the waits that this attempt has cancelled, in the order of their cancellation."""
         with self._lock:
             while self._cancelled:
                 # An attempt that is ending or stopping cancels all its waits, even those whose signals an earlier
@@ -92,7 +96,11 @@ class AbandonedWaits:
         return any(began_since(it, record) for it in self._records.left_out(self._operations.names))
 
     def _withdraw(self, name: str, *, is_cancelled: bool) -> None:
+        """Withdraw one wait in the cluster, and forget its record."""
+        # The function may have reached an unreceived wait meanwhile. `taking_out` then keeps its record, and yields
+        # `None`. A cancelled wait has always been reached, so it is taken out in any case.
         with self._records.taking_out(name, unless_in=() if is_cancelled else self._operations.names) as record:
-            # A withdrawn wait counts as not reached. If it is still reached, it has kept its signal, and stays known.
+            # The cluster marks a withdrawn wait as not reached. If its response still says `is_reached`, the wait has
+            # kept its signal, so its record is put back.
             if record and (answer := self._store.withdraw(record, is_cancelled=is_cancelled))["is_reached"]:
                 self._records.note(answer)

@@ -1,6 +1,9 @@
 """The requests of an attempt that do not concern its own steps.
 
-They spawn an independent task, put a signal back into the task's queue, and read the step that an undo task undoes.
+``ClusterStore`` sends the requests with which a workflow stores its steps, and inherits three others from
+``TaskRequests``. They spawn an independent task, put a signal back into the task's queue, and read the step that an
+undo task undoes. If the cluster refuses one of them, the task pauses instead of failing, because a failure would undo
+the steps that have succeeded.
 """
 
 from __future__ import annotations
@@ -21,24 +24,30 @@ from .records import Record
 
 
 class TaskRequests:
-    """The base class of ``ClusterStore``. A refused request pauses the task, because a failure could undo steps."""
+    """The base class of ``ClusterStore``, which sets ``_attempt`` and implements ``_send_until_answered``."""
 
     _attempt: Attempt
 
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
+        """Submit an independent task with this idempotency key, and return its id."""
+        # `new` is the JSON of the submission.
         new = describe(call, (), {**options, "key": key})
         recorded = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")
         id: str = recorded["id"]
+        # `fresh` is false if a task with this key existed already.
         if not recorded.get("fresh", True):
             warn(self._attempt, f"{id} was already spawned with the key `{key}`, and keeps its original input")
+        # Call the application's `on_submitted` hooks.
         tell_submitted(new, id)
         return id
 
     def _requeue(self, signal: str, value: bytes, id: str) -> None:
+        """Put a signal that a cancelled wait has taken at the end of this task's queue."""
         path, body = f"/v1/tasks/{self._attempt.task}/signals/{escape(signal)}/queue", encoded(value, "value")
         self._send("POST", path, {**body, "id": id}, f"the signal `{signal}` of a cancelled wait cannot be requeued")
 
     def undone_step(self, task: str, name: str) -> Record | None:
+        """Return the step with this name of the task whose work is being undone, or ``None`` if it has none."""
         path = with_query(f"/v1/tasks/{escape(task)}/steps", {"name": name})
         return next(iter(self._send("GET", path, None, f"the step `{name}` of {task} cannot be read")["steps"]), None)
 
@@ -51,6 +60,8 @@ class TaskRequests:
         try:
             return self._send_until_answered(method, path, body)
         except (Lost, Stopped):
+            # The attempt has lost its grant or was told to stop, so it ends without a pause.
             raise Stopped from None
         except TenureError as error:
+            # This pauses the task with the message. The name of the step is empty, because no step is at fault.
             raise Suspended("", f"{failure_text}: {error}") from None

@@ -1,4 +1,9 @@
-"""The warnings of ``manage.py check``."""
+"""The warnings of ``manage.py check`` about the setting ``TENURE``.
+
+Two keys of that setting can silently miss the tasks that they were meant for. ``OPTIONS`` maps patterns such as
+``shop.tasks.*`` to task options, and a misspelt pattern matches nothing. ``PREFIX`` is added to the types of Django's
+tasks, but not to the types of functions with ``@tenure.task``.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +25,7 @@ def check_settings(**_: object) -> list[Any]:
     if not setting.OPTIONS and not setting.PREFIX:
         return []
     try:
+        # This imports the project's tasks, and fills `DECLARED` with Django's tasks by their import paths.
         discover()
     except Exception as error:  # Commands such as `migrate` run the checks, and need no tasks.
         return [checks.Warning(f"the tasks for the setting TENURE cannot be imported: {error}", id="tenure.W002")]
@@ -41,7 +47,8 @@ def _types_without(prefix: str) -> list[Any]:
 
     The prefix is not added automatically, because no worker would run the tasks that wait under the present type.
     """
-    # The functions with `Inputs` are the wrappers of Django's tasks, which get the prefix.
+    # `MARKED` has all task functions of this process. Leave out the wrappers of Django's tasks, which do get the
+    # prefix. They are recognised by the class `Inputs`, with which they encode their arguments.
     origins = {it.kind: it._origin for it in list(MARKED.values()) if not isinstance(it._parameters, Inputs)}
     return [
         checks.Warning(

@@ -5,6 +5,9 @@
 //! stopping while its last attempt may still run or while it is closing, and a pending task counts as running
 //! while its last attempt is stopping. When the phase changes, the job's counts change with it.
 //!
+//! The methods of `Tasks` connect a member with its task. They call the methods of `Jobs` at the end of the file, which
+//! keep the members, their indexes and the counts consistent.
+//!
 //! A `MemberKey` is the id of the job and the number of the member. `Tasks::settle` moves a task to the queue in which
 //! it belongs, for example so that its record can expire.
 
@@ -54,12 +57,16 @@ impl Tasks {
     pub(in crate::tasks) fn restore_job(&mut self, item: JobItem) -> bool {
         let is_sound = match item {
             JobItem::Job(id, job, status) => {
+                // The name must be free, unless the job was removed. The jobs of workflow steps, which have an owner,
+                // have their own index of names. `check_known` refuses the fields of a later release, and `reserve` is
+                // the quota that is set aside for future members.
                 let has_own_name =
                     status.is_removed || !self.jobs.names_of(job.owner.is_some()).contains_key(job.name.as_str());
                 let is_known = job.check_known().and(job.settings.check_known()).is_ok();
                 let is_sound =
                     has_own_name && is_known && status.reserve <= *QUOTAS.end() && !self.jobs.records.contains_key(&id);
                 if is_sound {
+                    // The counts start at zero, because each member is counted again when it is restored.
                     self.jobs.insert(id, job, Status { counts: JobCounts::default(), stopping: 0, ..*status });
                 }
                 is_sound
@@ -99,8 +106,11 @@ impl Tasks {
     }
 
     /// Takes a finished member out of its job, and removes the record of its task unless another task needs it.
+    /// `pressure` has the facts on which eviction depends.
     pub(super) fn discard_member(&mut self, key: MemberKey, pressure: Pressure) {
         let task = self.jobs.remove_member(key).task;
+        // `Jobs::remove_member` above has removed the member, and `Tasks::remove_member` removes the task's record.
+        // That record moves to the archive if the workflow that owns the job is there.
         if !self.remove_member(task, self.jobs.owner(key.0), pressure) {
             self.settle(task);
         }
@@ -123,6 +133,7 @@ impl Tasks {
 }
 
 impl Jobs {
+    /// Adds a member to its job, to the indexes, and to the sums of sizes that `count_member` updates.
     pub(super) fn insert_member(&mut self, key @ (id, number): MemberKey, member: Member, phase: MemberPhase) {
         self.by_task.insert(member.task, (key, phase));
         self.by_phase.insert((id, phase, number));
@@ -131,6 +142,7 @@ impl Jobs {
         self.edit(id, |status| status.count(phase, |count| *count += 1));
     }
 
+    /// Reverses `insert_member`, and returns the member. The record of its task stays.
     pub(super) fn remove_member(&mut self, key @ (id, number): MemberKey) -> Member {
         let member = self.members.remove(&key).expect("the caller has found it");
         self.count_member(key, &member, |sum, bytes| *sum -= bytes);
@@ -140,6 +152,7 @@ impl Jobs {
         member
     }
 
+    /// Moves a member to another phase, and updates its job's counts, speed and failures.
     fn move_member(&mut self, task: TaskId, key @ (id, number): MemberKey, before: MemberPhase, after: MemberPhase) {
         self.by_task.insert(task, (key, after));
         self.by_phase.remove(&(id, before, number));
