@@ -1,4 +1,8 @@
 //! The store in memory. Its data is lost when the process ends.
+//!
+//! It implements `LogStore`, like the store on disk, by applying each change to a `Durable`: the value with the log,
+//! the votes and the snapshots that a node loads at its start. A snapshot is written and read in chunks. `place` is the
+//! number of a chunk, and `last` identifies a snapshot by the last log entry that it covers.
 
 use bytes::Bytes;
 use protocol::durable::Durable;
@@ -31,11 +35,13 @@ impl LogStore for MemoryStore {
         for change in changes {
             match change {
                 StoreChange::Batch(batch) => {
+                    // A snapshot from another node is newer than the one that this node is writing.
                     if batch.install.is_some() {
                         self.draft.clear();
                     }
                     self.durable.apply(batch);
                 }
+                // A chunk of the node's own snapshot. `whole` describes the snapshot, and comes with the last chunk.
                 StoreChange::Save { place, chunk, whole } => {
                     if *place == 0 {
                         self.draft.clear();
@@ -47,11 +53,15 @@ impl LogStore for MemoryStore {
                         self.durable.keep(meta.clone(), || chunks);
                     }
                 }
+                // The previous snapshot is not needed any more.
                 StoreChange::Forget { last } => self.durable.forget(*last),
+                // The version only keeps older builds from opening the data after a restart, which cannot happen here.
                 StoreChange::Version(_) => {}
+                // A chunk of a snapshot from another node. It has no effect until a batch installs that snapshot.
                 StoreChange::Stage { last, place, chunk } => self.durable.stage(*last, *place, chunk.clone()),
             }
         }
+        // `false` says that no unneeded data is left for later commits to remove.
         Ok(false)
     }
 

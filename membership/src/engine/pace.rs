@@ -4,8 +4,11 @@
 //! the time that a suspected member needs to *refute* the suspicion, that is, to tell the others that it is alive. A
 //! node that is slow itself probes less often and waits longer for responses, as in Lifeguard (Dadgar et al., 2018).
 //!
-//! foca is the library that implements SWIM. *Push-pull* is the exchange of member tables between two nodes (`sync`). A
-//! node is *confined* if its probes of workers succeed only through a voter (`relay`).
+//! For example, `scale` is 5 in a cluster of 200 nodes. A suspicion then lasts five times as long as in a small
+//! cluster, and probes and rounds of gossip are three times as far apart, or nine times while the node is slow.
+//!
+//! foca is the library that implements SWIM, and `stretch` adjusts the timers that it sets. *Push-pull* is the periodic
+//! exchange of member tables between two nodes, which the fields named `sync` schedule.
 //!
 //! # Invariants
 //!
@@ -41,9 +44,11 @@ impl Engine {
 
     /// Returns the real duration of a timer that foca wants to fire after the time `after`.
     pub(super) fn stretch(&self, now: Nanos, timer: &Timer<Identity>, after: Duration) -> Duration {
-        // The voters relay nearly every probe of a confined node (see `relay`), so it probes less often.
+        // A *confined* node cannot reach workers directly, for example because of a firewall. The voters must relay
+        // nearly all its probes (see `relay`), so it probes less often.
         let probes_less = self.is_slow(now) || (self.is_large() && self.is_confined());
         // A large cluster has a long suspicion time, so frequent probes would detect a failure hardly any sooner.
+        // Probes are therefore stretched by half the scale, but at most by `SLOWDOWN`.
         let factor = self.scale().div_ceil(2).min(SLOWDOWN) * if probes_less { SLOWDOWN } else { 1 };
         match timer {
             Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => after * factor,
@@ -70,6 +75,7 @@ impl Engine {
     /// Brings the next push-pull forward, because there is news that gossip does not carry.
     pub(super) fn sync_soon(&mut self, now: Nanos) {
         if self.is_joined {
+            // The interval doubles after each push-pull, so it starts again from a short one.
             self.sync_gap = self.timing.gossip * 2 * self.scale();
             self.sync_at = self.sync_at.min(now + self.sync_gap * 2);
         }

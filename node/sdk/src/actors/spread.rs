@@ -2,6 +2,9 @@
 //!
 //! The first node that starts gets all singletons, because it is their only host. When other nodes offer them, too,
 //! this task gives up one singleton at a time, until the node runs no more than its share.
+//!
+//! The cluster represents each singleton as a set of shards (`SetId`). The nodes that offer the singleton are the
+//! members of that set, and the member that holds its shard runs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +44,7 @@ pub(super) async fn run(client: Client, node: Arc<str>, singletons: Vec<Offered>
 
 /// Returns true if it has given up a singleton. Its host then stops it gracefully, and joins again.
 async fn yield_one(client: &Client, node: &str, singletons: &[Offered]) -> Result<bool, Error> {
+    // Read who offers and who runs each singleton, and choose one that should move.
     let mut sets = Vec::new();
     for (set, _) in singletons {
         sets.push(look(client, set, None).await?);
@@ -50,6 +54,7 @@ async fn yield_one(client: &Client, node: &str, singletons: &[Offered]) -> Resul
     };
     let Some(session) = *session.borrow() else { return Ok(false) };
     tracing::info!("{set} moves to a node that runs fewer singletons");
+    // `Drain` revokes this node's shard, so that the cluster grants it to another member.
     client.write(Operation::Shards(ShardOperation { set: set.clone(), session, action: ShardAction::Drain })).await?;
     Ok(true)
 }

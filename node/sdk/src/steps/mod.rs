@@ -1,11 +1,23 @@
 //! Steps: the parts of a task that are stored once, so that a later attempt continues where the last one has stopped.
 //!
-//! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that
-//! submit tasks. `active_step` has the rules that they share, and `requests` the calls of clients. `driver` polls a
-//! handler, and `endings` decides what its error means. `handler::journal` keeps the state of an attempt, and
-//! `withdrawals` frees the signals of the waits that it does not await. `dropped_signals` pauses a task whose
-//! new code would lose a signal that it has received. `wins` stores which step has won a race, and `blame` tells the
-//! cluster which steps a replay must repeat.
+//! For example, a handler charges a card in one step, and then sleeps for a day in another. Its attempt is suspended
+//! during the sleep. The next attempt runs the handler from its beginning, but the first step returns its stored value
+//! instead of charging the card again. Begin with `code` and `active_step`. The state of an attempt is in
+//! `handler::journal`.
+//!
+//! | modules | subject |
+//! |---|---|
+//! | `code`, `tries` | steps that run code, with their retries and time limits |
+//! | `waits`, `first` | sleeps and signals, and the wait for the first of several events (a race) |
+//! | `children`, `started` | steps that submit tasks, and children and timers that run while the handler continues |
+//! | `restarts`, `undone` | starting a task over with a new input, and the value that an undo task receives |
+//! | `active_step` | the life cycle that all kinds of step share |
+//! | `driver`, `endings` | polling a handler, and reporting an attempt that ends without a result |
+//! | `wins`, `blame` | telling the cluster which step has won a race, and which steps a replay must repeat |
+//! | `withdrawals` | freeing the signals of waits that the handler has dropped or has not reached |
+//! | `dropped_signals` | pausing a task whose new code would lose a signal that it has received |
+//! | `hashed`, `order` | the warning about a value whose order differs between attempts |
+//! | `requests`, `reruns` | the calls of clients, such as signals, and the warnings about the rerun of a step |
 //!
 //! # Invariants
 //!

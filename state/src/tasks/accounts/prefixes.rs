@@ -43,6 +43,7 @@ impl Tasks {
 }
 
 impl Charged for Tasks {
+    /// Makes each part of the task state compute its size for each of these prefixes, and keep it up to date.
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         self.records.count_prefixes(prefixes, |id, stage| self.acknowledged.may_evict(id, stage));
         self.jobs.count_prefixes(prefixes);
@@ -52,11 +53,14 @@ impl Charged for Tasks {
         self.archive.count_prefixes(prefixes);
     }
 
+    /// Returns the bytes that tasks use under one prefix. `index` is its position among the prefixes with a quota.
     fn taken_by(&self, index: usize) -> u64 {
         // Limits count from cluster version 10 on, and the memory of archived tasks from version 11 on.
         let limits = if self.version >= Version::V10 { self.permits.taken_by(index) } else { 0 };
         let archived = if self.version >= Version::V11 { self.archive.taken_by(index) } else { 0 };
+        // Attachments are the data outside a task's record, such as its steps and its checkpoint.
         let attachments_and_uploads = self.attachments.taken_by(index) + self.uploads.taken_by(index);
+        // The last term is for results that their submitters have acknowledged, but that still wait for the archive.
         self.records.by_prefix().at(index)
             + self.jobs.by_prefix().at(index)
             + attachments_and_uploads

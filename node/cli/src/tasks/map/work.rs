@@ -11,6 +11,9 @@
 //! * `record_each` sends the tasks one by one if the cluster refuses their batch because of a single task.
 //! * `record_when_room` uploads the files that the lines send along (`sent`), and retries while the quota is full.
 //! * `try_record` sends one request.
+//!
+//! `repeat` is a second entry point, for a line that must run again as a new task. That happens if the cluster had no
+//! space for its result, or has cancelled its task because the session of the run had ended.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +38,7 @@ pub(super) struct LineSubmitter {
     pub(super) cluster: Cluster,
     /// A task with the settings that all lines share.
     pub(super) settings: NewTask,
-    /// The session of this run. Its tasks end with it.
+    /// The session of this run, which also provides the prefix of the idempotency keys. The tasks end with it.
     pub(super) presence: WaitingSession,
     pub(super) uploader: Uploader,
     pub(super) open: OpenTasks,
@@ -93,6 +96,7 @@ impl LineSubmitter {
 
     /// Records another task for a line, and returns its id. If several lines wait for this, the earliest goes first.
     pub(super) async fn repeat(&self, task: &SubmittedLine) -> Result<String, Diagnostic> {
+        // Wait until the backlog allows this line to be submitted again.
         while !self.backlog.take_turn(task.line.number) {
             self.check_running()?;
             tokio::time::sleep(TURN_INTERVAL).await;
@@ -124,6 +128,8 @@ impl LineSubmitter {
         let specs = accepted_lines.map(|line| self.spec(line, &prefix)).collect();
         let sent = Vec::from_iter(batch.iter().flat_map(|line| &line.sent));
         let mut recorded = self.record_each(specs, &sent).await?.into_iter();
+
+        // Pass on all lines in order. A line may have been refused before the submission, or by the cluster.
         for mut line in batch {
             let id = if line.refusal.is_some() {
                 String::new()
@@ -140,7 +146,7 @@ impl LineSubmitter {
         Ok(())
     }
 
-    /// Records tasks. Returns for each of them its id, or the reason why it was refused.
+    /// Records tasks, whose files are `sent`. Returns for each of them its id, or the reason why it was refused.
     async fn record_each(
         &self,
         specs: Vec<NewTask>,

@@ -1,12 +1,13 @@
-//! The files that commands have returned into a directory. With them, an unedited returned file (a *result*), which may
-//! be replaced without a backup, can be told from the user's own work.
+//! Tells the files that commands have returned into a directory from the user's own work.
 //!
 //! Suppose that a command has returned `out.csv`, and a later command returns another `out.csv`. If the local file is
-//! still what the first command wrote, it may be overwritten. If the user has edited it meanwhile, it must not be lost.
-//! A *receipt* is the local record of the files that one command has returned.
+//! still what the first command wrote, it may be overwritten without a backup. If the user has edited it meanwhile, it
+//! must not be lost. So the client saves a *receipt* for each command, which lists the files that it has returned with
+//! hashes of their content. Such an unedited returned file is called a *result* here.
 //!
-//! The result of a command that changes a file in place contains the user's work too. So a result is known only
-//! together with the version of the file that its command was sent.
+//! A command can also change a file that it was sent, for example to format it. What it returns then contains the
+//! user's work, too. So the content alone is not enough: a result is known only together with the version of the file
+//! that its command was sent (`SentVersion`).
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
@@ -19,7 +20,7 @@ use super::NAMES_MAX;
 use super::receipts::{Receipt, Receipts, Series};
 
 /// The hashes of the name, the content and the sent version of each result. A result of a schedule or a job has a
-/// second hash, with the series in place of the sent version.
+/// second hash, with that schedule or job (its `Series`) in place of the sent version.
 #[derive(Default)]
 pub(super) struct KnownResults {
     /// The path of one of the directory's receipt files (see `receipts.rs`). The others are found from it.
@@ -42,7 +43,7 @@ impl KnownResults {
         self.own.extend(hashes(receipt, &self.hasher));
     }
 
-    /// Returns true if a command that was sent this version of a file has returned this content.
+    /// Returns true if a command that was sent this version of a file has returned content with this hash.
     pub(super) fn contains(&self, name: &Path, content: u64, sent: SentVersion) -> bool {
         let hash = self.hasher.hash_one((name, content, sent));
         // Two `Unknown` versions, which come from nodes of release 0.10.0, may be different files. So such a result
@@ -50,7 +51,7 @@ impl KnownResults {
         self.own.contains(&hash) || (sent != SentVersion::Unknown && self.stored().contains(&hash))
     }
 
-    /// Returns true if a command of this schedule or job has returned this content.
+    /// Returns true if a command of this schedule or job has returned content with this hash.
     pub(super) fn is_from(&self, series: &Series, name: &Path, content: u64) -> bool {
         let hash = self.hasher.hash_one((series, name, content));
         self.own.contains(&hash) || self.stored().contains(&hash)

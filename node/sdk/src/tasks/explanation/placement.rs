@@ -1,20 +1,19 @@
 //! Turns the master's reasons why a task is waiting into sentences.
 //!
-//! The master sorts the workers into groups by the reason why they do not take the task (`Unfit`), such as "all slots
-//! are taken". It also lists the *holds*: reasons that keep the task from starting on any worker. This file only puts
-//! them into words. It does not itself decide whether a worker could run the task.
-//!
-//! Each reason comes with a `WaitEnd`, which says what would end it: a time, or the tasks that are in the way.
-//!
-//! A *waiting parent* is an attempt that waits for its children. Meanwhile it *lends* its slot, so that the worker can
-//! run another attempt. The *depth* of a task is its nesting level below its parents. A *trial* is the isolated run of
-//! a task that is suspected of killing its workers.
+//! Suppose that a user runs `tenure explain t42`. The master responds with a `TaskWait`, in which it sorts the workers
+//! into groups by the reason why they do not take the task (`Unfit`). This file turns a group with `SLOTS_TAKEN` into
+//! "all 8 slots of n1, n2 are taken". The response also lists the *holds*: reasons that keep the task from starting on
+//! any worker. Each reason comes with a `WaitEnd`, which says what would end it: a time, or the tasks that are in the
+//! way. This file does not itself decide whether a worker could run the task.
 //!
 //! The methods belong to `ExplanationFacts`, which has everything that was read about one task. `read_answer` fetches
-//! the master's reasons (a `TaskWait`) into the field `answer`. `placement` converts them for programs, and `unplaced`
-//! for people. `unplaced` takes its sentences from `without_worker` if an operator must act, from `next_in_line` if
-//! nothing is in the way, and otherwise from `held` and `refusal`. Resources are *earmarked* if the master has reserved
-//! them for a waiting task.
+//! the master's response, `placement` converts it for programs, and `unplaced` converts it for people:
+//!
+//! | situation | source of the sentences |
+//! |---|---|
+//! | no worker takes the task until an operator acts | `without_worker` |
+//! | nothing is in the way | `next_in_line` |
+//! | otherwise | `held` for each hold, and `refusal` for each group of workers |
 
 use api::text::counted;
 use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
@@ -213,6 +212,7 @@ impl ExplanationFacts {
             Some(Unfit::PARENTS) => {
                 format!("waiting parents hold resources, so no worker{among} has free {missing}")
             }
+            // The master has reserved (earmarked) the free resources for another waiting task.
             Some(Unfit::EARMARKED) => format!("{asked} is free on {names}, but is kept for {others}"),
             Some(Unfit::NO_TIME_LIMIT) => {
                 // The reserved resources stay idle until the other task can start. A task that is certain to end before
@@ -224,6 +224,7 @@ impl ExplanationFacts {
                      limit{bound}, as from `tenure submit --attempt-timeout`"
                 )
             }
+            // Attempts that wait for their children have lent their slots, which are meant for deeper tasks.
             Some(Unfit::DEPTH) if !asked.is_empty() => {
                 format!(
                     "the free slots on {names} are lent by waiting parents, which reserve capacity for their children"
@@ -233,6 +234,7 @@ impl ExplanationFacts {
                 "the free slots on {names} are lent by waiting parents; a task at the same depth as the parents gets \
                  such a slot only after it has stayed idle"
             ),
+            // A task that is suspected of killing its workers runs there in isolation, which is called its trial.
             Some(Unfit::ISOLATION) => {
                 format!("the free slots on {names} are kept for a trial of {others}, under which a worker has died")
             }

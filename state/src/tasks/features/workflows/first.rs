@@ -51,13 +51,17 @@ impl Tasks {
     pub(super) fn offer_to_waits(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
         for wait in self.workflows.waits_with_source(task, source) {
             let Some(first) = self.workflows.candidate(task, source) else { break };
+
             // A candidate is too late if the wait's timeout has passed, unless it is a sleep. Timers fire in the order
             // of their times, so a sleep that fires while the wait is still open was earlier than that timeout.
             let is_sleep = self.workflows.step(task, source).is_some_and(|it| it.record.kind == StepKind::Sleep);
             let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && first.value.is_none());
-            let is_open = is_in_time && self.stage(task).is_some_and(|stage| !stage.is_final());
+            let can_end = is_in_time && self.stage(task).is_some_and(|stage| !stage.is_final());
+
             let mut wait = Arc::unwrap_or_clone(wait);
-            if is_open && self.workflows.end_with_winner(task, &mut wait.record, first, step.time).is_ok() {
+            if can_end && self.workflows.end_with_winner(task, &mut wait.record, first, step.time).is_ok() {
+                // Store the ended wait, number it in the order in which the task's steps have ended, and let the task
+                // run again if it was suspended for this wait.
                 let name = wait.record.name.clone();
                 self.workflows.put(task, wait);
                 self.assign_end_order(task, &name);
@@ -76,10 +80,12 @@ impl Tasks {
         now: ClusterTime,
     ) -> Result<(), Refused> {
         let is_open_race = wait.open_sources().next().is_some() && !self.is_due(&wait, now);
+        // Before cluster version 10, a race keeps its first sources.
         if self.version < Version::V10 || !is_open_race || of.is_empty() || wait.record.of == of {
             return Ok(());
         }
         wait.record.of = of.to_vec();
+        // Refuse the change if the step would exceed a limit or the quota.
         self.workflows.admit_step(target, &wait.record)?;
         self.workflows.look_for_winner(target.task, &mut wait.record, None, now)?;
         self.workflows.put(target.task, wait);
@@ -137,6 +143,7 @@ impl Workflows {
         for source in wait.of.iter().filter(|source| is_on(Bug::LoserTakesSignal) && **source != first.source) {
             self.candidate(task, source).into_iter().for_each(|loser| self.consume_signal(task, &loser, &wait.name));
         }
+        // Record which queued signal the wait has taken, if any. Only a race names its winner.
         wait.queued_as = first.number;
         wait.winner = (!wait.of.is_empty()).then_some(first.source);
         Ok(())
@@ -192,11 +199,13 @@ impl Workflows {
     /// Returns the name of the plain signal that only this wait has read.
     pub(super) fn signal_taken_by(&self, task: TaskId, wait: &StepRecord) -> Option<String> {
         let signal = &self.step(task, wait.winner.as_ref()?)?.record;
+        // `began` is set if an attempt has reached the signal's own step, and so has read the signal there, too.
         (signal.began.is_none() && signal.taken_by.as_ref() == Some(&wait.name)).then(|| signal.name.clone())
     }
 
     /// Returns true if a step is a wait that has ended with a signal.
     pub(super) fn has_signal(&self, task: TaskId, wait: &StepRecord) -> bool {
+        // A race can also be won by a sleep or by children (`is_ended_source`), and then has no signal.
         let winner = wait.winner.as_ref().and_then(|name| self.step(task, name));
         let has_value = wait.began.is_some() && matches!(wait.outcome, Some(StepOutcome::Value(_)));
         wait.kind == StepKind::Signal && has_value && !winner.is_some_and(|it| it.record.is_ended_source())

@@ -63,11 +63,15 @@ impl Tasks {
                 "a child, a member of a job and a command must keep their input"
             }));
         }
+
+        // A full cluster still allows a restart that does not make the task larger.
         let RoundInput { input, headers } = self.round_input(id);
         let bytes = restart.input.len() + header_bytes(restart.headers.as_ref().unwrap_or(&headers));
         if bytes > input.len() + header_bytes(&headers) && self.lacks_room_for_results(metadata) {
             return Err(StepPause::at_restart("the cluster is full, and has no room for a larger input"));
         }
+
+        // Applying the effects is the last thing that can fail. The old round's undo records are then discarded.
         metadata.perform_at_end(&restart.effects, step).map_err(|why| StepPause::at_restart(&why))?;
         self.undo.forget(id);
         self.begin_round(id, restart, /* has_begun */ true);
@@ -76,9 +80,11 @@ impl Tasks {
 
     /// Begins the next round of a task. `has_begun` is true if the task has reached a step.
     ///
-    /// Tasks with the same `one_per` key run one at a time. If a schedule has submitted this task and it has begun, it
-    /// keeps the schedule's key reserved, so that no other task of the schedule starts between its rounds (W13).
+    /// A schedule can run its tasks one at a time, and a run that has reached a step then keeps the next run from
+    /// starting. The restart removes the steps, so the option `is_begun_run` keeps that fact. Otherwise another run of
+    /// the schedule could start between two rounds (W13).
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
+        // Remove what the old round has stored.
         self.clear_steps(id);
         if !self.has_undo_records(id) {
             // Undo records are undo tasks that were stored outside of steps. After a restore, they may be marked as
@@ -86,6 +92,8 @@ impl Tasks {
             self.in_doubt.settle_undo(id);
         }
         self.reports.forget_checkpoint(id);
+
+        // Count the restart, and set the new input.
         self.records.edit(id, |record| {
             let mut options = record.options.unpack();
             options.restarts = options.restarts.saturating_add(1);

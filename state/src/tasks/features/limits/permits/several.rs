@@ -5,14 +5,17 @@
 //! `api`. It is first in the line of `database`, which has free permits, but `api` has none. The task is *stalled*, and
 //! would block all tasks that need only `database`. So:
 //!
-//! 1. The task stays **behind** `api`, and leaves its other lines.
-//! 2. When its turn comes there, it **collects** its permits: it returns to its old positions in all its lines.
-//! 3. If it still lacks a permit, it stays in all lines only if it gets the *claims* of its limits, which it does
-//!    unless an older task has one of them (see `claims`). Each limit then keeps one permit for it, and gives the rest
-//!    to later tasks. Without the claims, the task goes behind a limit again.
+//! 1. The task waits **behind** `api`: it stays in that line, and leaves the line of `database`.
+//! 2. When `api` has a permit for it, the task **collects** its permits: it returns to its old positions in all its
+//!    lines. If all its limits are free now, it gets the permits.
+//! 3. Otherwise, for example if `database` has become full, the task could move between the lines forever. So it tries
+//!    to *claim* its limits, which succeeds unless an older task has claimed one of them (see `claims`). It then stays
+//!    in all lines, and each limit keeps one permit for it and gives the rest to later tasks. If the claim fails, the
+//!    task goes behind a limit again.
 //!
-//! The window of a rate can last a day, and no permit should be kept for that long. So while one of its rates is used
-//! up, a task waits behind that limit, and collects only from there.
+//! A rate limit is *used up* if it allows no further start in its current window. That window can last a day, and the
+//! other limits should not keep a permit for that long. So while one of its rates is used up, a task waits behind that
+//! limit, and collects only from there.
 //!
 //! # Invariants
 //!
@@ -24,6 +27,7 @@ use super::{PermitStage, Permits};
 use crate::version::Version;
 
 impl Permits {
+    /// Returns the first stalled task. Before cluster version 9, stalled tasks stay where they are.
     pub(super) fn next_stalled(&self) -> Option<LinePosition> {
         self.stalled.get_min().copied().filter(|_| self.version >= Version::V9)
     }
@@ -32,20 +36,31 @@ impl Permits {
     /// Returns false if no task is stalled.
     pub(in crate::tasks) fn move_stalled(&mut self) -> bool {
         let Some(place) = self.next_stalled() else { return false };
+
+        // Step 3: a task that has collected and is still stalled stays in its lines if it can claim its limits.
         if self.is_collector(place) && self.claim(place.task) {
             return true;
         }
+
+        // Choose the limit behind which the task waits next, as an index into `names`, the names of its limits. `None`
+        // means that it collects.
         let task = &self.tasks[&place.task];
-        let used_up = task.names.iter().position(|name| self.accounts[name].is_used_up());
-        let has_rate = |number: u8| self.limit(&task.names[usize::from(number)]).is_some_and(|it| it.rate.is_some());
-        // The index of the limit behind which the task waits next, or `None` if it collects its permits. A task whose
-        // turn has come behind a limit collects, unless that limit has no rate and the rate of another one is used up.
-        let lacking = match task.stage {
-            PermitStage::Behind(number) => used_up.filter(|_| !has_rate(number)),
-            _ => used_up.or_else(|| task.names.iter().position(|name| !self.is_free_for(name, place))),
+        let used_up_rate = task.names.iter().position(|name| self.accounts[name].is_used_up());
+        let has_rate = |index: u8| self.limit(&task.names[usize::from(index)]).is_some_and(|it| it.rate.is_some());
+        let wait_behind = match task.stage {
+            // Step 2: its turn has come, so it collects. But if it has waited behind a limit without a rate, and the
+            // rate of another limit is used up, it moves behind that limit instead.
+            PermitStage::Behind(index) => used_up_rate.filter(|_| !has_rate(index)),
+            // Step 1: it goes behind a used-up rate, or else behind the first limit that has no permit for it.
+            _ => used_up_rate.or_else(|| task.names.iter().position(|name| !self.is_free_for(name, place))),
         };
+
+        // The stage determines which lines the task joins.
         self.leave_lines(place);
-        self.set_stage(place.task, lacking.map_or(PermitStage::Collecting, |number| PermitStage::Behind(number as u8)));
+        self.set_stage(
+            place.task,
+            wait_behind.map_or(PermitStage::Collecting, |index| PermitStage::Behind(index as u8)),
+        );
         self.join_lines(place);
         true
     }

@@ -34,8 +34,10 @@ impl State {
     ) -> Result<Answer, Refused> {
         self.tasks.stage(task).ok_or(Refused::NotFound)?;
         require(self.tasks.workflows.pause_of(task).is_some(), RefusalCode::NOT_PAUSED, 0)?;
+
+        // `target` has the task and the quota that it may still use. Its step name is empty, because only some remedies
+        // concern a step.
         let pauses = &Pauses::default();
-        // The name is empty, because only some remedies concern a step.
         let target = TargetStep { task, name: "", allowance: self.allowance_for_steps(task, Growth::Accepted, pauses) };
         let (tasks, step) = (&mut self.tasks, &mut Step { time: self.time, revision: &mut self.revision, changes });
         match remedy {
@@ -88,22 +90,28 @@ impl Tasks {
             _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit_remedy())? },
         };
         self.workflows.overwrite(target, stored, value, now)?;
+        // The step gets its number in the order in which steps have ended, and the task gets all its retries again.
         self.assign_end_order(target.task, target.name);
-        self.note_step_change(target.task, true);
+        self.note_step_change(target.task, /* is_progress */ true);
         Ok(())
     }
 
     /// Forgets the outcome of a step, with its children or its signal. The sleeps and timeouts that have lost a race to
     /// it start again (see `wins`).
     fn reopen_step(&mut self, task: TaskId, name: &str) -> Result<(), Refused> {
+        // A step that still waits for its children cannot run again.
         let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit_remedy)?;
         let stored = stored.clone();
         let timers = self.timers_to_restart(task, |step| step.name == name);
+
+        // Remove the step's children, and let go of those that it had before its task was replayed.
         if let Some(children) = &stored.record.children {
             self.jobs.remove_owned(children.job, task);
         }
         self.release_former(task, stored.record.former_children);
         self.workflows.edit(task, name, |it| it.record.former_children = None);
+
+        // Clear the outcomes of the signal that the step has taken, of the timers, and of the step itself.
         let signal = self.workflows.signal_taken_by(task, &stored.record);
         for name in signal.iter().chain(&timers).map(String::as_str).chain([name]) {
             self.workflows
@@ -132,6 +140,7 @@ impl Workflows {
         let (task, record) = (target.task, &mut stored.record);
         let growth = value.len().saturating_sub(record.outcome_bytes());
         record.began.get_or_insert(now);
+        // Clear the marks that an earlier failure or an unreadable value has left on the step.
         (record.error_detail, record.blamed_by, record.unread_by) = (None, None, None);
         record.end(StepOutcome::Value(value.clone()), now);
         self.admit_step(TargetStep { name: &record.name, ..target }, record)?;
