@@ -20,6 +20,7 @@ use crate::version::Version;
 /// The files of the archive that have been read from a backup so far.
 #[derive(Debug, Default)]
 pub struct BackupCheck {
+    /// Joins the parts of the current file.
     assembly: Assembly,
     /// The number of unreadable tasks in the file of each bundle.
     unreadable: BTreeMap<u64, u32>,
@@ -54,6 +55,9 @@ impl BackupCheck {
     }
 
     /// Removes the tasks from the state that a purge or an erasure has taken out of this file.
+    ///
+    /// A file's name includes its number of tasks. If the catalog lists 100 tasks and the name says 90, then 10 were
+    /// removed during the backup. They are the listed tasks that the file does not contain.
     pub fn reconcile(&mut self, state: &mut State, name: FileName, content: &Bytes) {
         let listed = state.catalog().bundle(name.bundle).filter(|bundle| bundle.is_stored()).and_then(Bundle::file);
         if let Some(listed) = listed.filter(|listed| listed.has_bundle_of(name) && listed.tasks > name.tasks)
@@ -64,7 +68,8 @@ impl BackupCheck {
                 // The file also lacks tasks that were not removed, and does not say which. So all count as lost.
                 listed.tasks - name.tasks
             } else {
-                // A task stays in the state if other tasks depend on it. The file lacks it, so it counts as lost.
+                // This returns the number of tasks that must stay in the state, because other tasks depend on them. The
+                // file lacks them, so they count as lost.
                 state.remove_archived_except(name.bundle, &tasks) as u32
             };
             *self.unreadable.entry(name.bundle).or_default() += lost;
@@ -77,10 +82,10 @@ impl BackupCheck {
         for listed in Vec::from_iter(state.catalog().stored_files()) {
             match self.unreadable.get(&listed.bundle) {
                 Some(&tasks) => missing.lost += u64::from(tasks),
-                // The backup has no file for this bundle. From cluster version 11 on, that proves that the bundle was
-                // removed. Only the tasks that must stay in the state, because others depend on them, then count as
-                // lost.
+                // The backup has no file for this bundle. Before cluster version 11, it may have been lost or removed.
                 None if state.version() < Version::V11 => missing.unexplained += u64::from(listed.tasks),
+                // Since that version, the bundle was certainly removed. Only the tasks that must stay in the state,
+                // because others depend on them, count as lost.
                 None => missing.lost += state.remove_archived_except(listed.bundle, &BTreeSet::new()),
             }
         }

@@ -1,12 +1,15 @@
-//! Executes the transactions of the ZooKeeper-style tree, and imports. A transaction consists of *steps*, such as
-//! creating or deleting a key. They are unrelated to the steps of workflows, and to the type `Step`, which is
-//! the context in which a command is applied. The *life* of a key is the condition for its automatic removal, such as
-//! the end of its session.
+//! Executes the transactions of the ZooKeeper-style tree, and imports.
 //!
+//! Suppose that a client checks the version of `config`, and creates `config/limit`, in one transaction. These are two
+//! *steps* (`TreeStep`). They are unrelated to the steps of workflows, and to the type `Step`, which is the context in
+//! which a command is applied. `transact_tree` calls `perform` for each step, and restores the keys if one is refused.
 //! A step makes all its checks before it changes anything, in the order in which ZooKeeper makes them. So only a
 //! transaction with several steps needs a copy of the keys.
 //!
-//! A *plain* watch belongs to the ordinary key-value API, which works on the same keys.
+//! The tree shares its keys with the ordinary key-value API, whose reads and watches are called *plain*. So a key has
+//! two parts: the `Value`, which both APIs use, and the `Attributes` of the tree, such as its versions and its access
+//! list. A key is *readable* if plain reads may see it. The *life* of a key is the condition for its automatic removal,
+//! such as the end of its session.
 //!
 //! # Invariants
 //!
@@ -36,6 +39,7 @@ struct TransactionDraft<'a, 'b> {
     caller: &'a Caller,
     context: &'a WriteContext<'a>,
     limits: TreeLimits,
+    /// The revision and the time of the transaction, and the list that collects its changes for watches.
     writing: PathWrite<'b>,
 }
 
@@ -65,6 +69,7 @@ impl Keys {
                 return refused;
             }
         };
+        // With several steps, a key may have changed several times.
         if let Some(before) = before {
             before.keep_last_changes(&mut changes);
         }
@@ -172,6 +177,7 @@ impl TransactionDraft<'_, '_> {
         access: &AccessList,
         life: Life,
     ) -> Result<Stepped, TreeFault> {
+        // `rewritten` returns the attributes that a key has after a write of its value. The key may be new.
         let attributes = Attributes { access: access.clone(), ..self.keys.rewritten(&key, &self.writing) };
         let (value, attributes) = self.with_life(&key, Value::empty(self.writing.revision), attributes, life)?;
         let (value, attributes) = self.with_bytes(&key, value, attributes, bytes)?;
@@ -192,7 +198,8 @@ impl TransactionDraft<'_, '_> {
         let value = self.value_of(key);
         self.check_room(key, &value, &attributes)?;
         let stat = attributes.stat(&value);
-        // The value has not changed. Plain watches learn of it only if the key appears or disappears for them.
+        // The value has not changed, so plain watches learn of this only if the new access list reveals or hides the
+        // key. `set` stores it without telling them, and `report` tells them. A hidden key looks deleted to them.
         let was_readable = self.keys.readable(key).is_some();
         self.keys.set(key.into(), value, Some(attributes));
         if was_readable != self.keys.readable(key).is_some() {
@@ -214,6 +221,7 @@ impl TransactionDraft<'_, '_> {
     /// Stores one imported key with its original versions and dates.
     fn import(&mut self, ImportedKey { key, value: bytes, access, stat }: &ImportedKey) -> Result<(), TreeFault> {
         require(is_path(key) && (stat.life == Life::Lasting || !key.is_empty()), TreeFault::Invalid)?;
+        // The imported versions replace the present ones, but the counter for numbered children never goes back.
         let present = self.keys.rewritten(key, &self.writing);
         let attributes = Attributes {
             version: stat.version,

@@ -91,10 +91,14 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
     with_python_verb(command, words.collect())
         .into_iter()
         .map(|word| {
+            // If the subcommand runs a program, its first positional word begins that program.
             let is_positional = !is_value && !word.as_encoded_bytes().starts_with(b"-");
             is_literal |= is_positional && verb.get_arguments().any(Arg::is_trailing_var_arg_set);
+            // From here on, `is_value` describes the next word.
             is_value = word.to_str().is_some_and(|text| awaits_value(text, [command, verb]));
             let Some(text) = word.to_str().filter(|_| !is_literal) else { return word };
+
+            // A list is either the word after its flag, or follows `=` in the same word.
             if std::mem::take(&mut is_list_value) {
                 return list(text).into();
             }
@@ -105,6 +109,7 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
             match (verb.get_arguments().any(is_list), value) {
                 (true, Some(value)) => return format!("{flag}={}", list(value)).into(),
                 (true, None) => is_list_value = true,
+                // Any other word may name a subcommand.
                 (false, _) => verb = verb.find_subcommand(text).unwrap_or(verb),
             }
             is_literal = text == "--";
@@ -116,6 +121,7 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
 /// Turns `worker jobs.py` into `worker python jobs.py`. A misspelt subcommand stays, so that it gets a tip.
 fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
     let texts = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
+    // Find the first two positional words. Only `worker` followed by another word needs a change.
     let is_positional = |at: &usize| !texts[*at].starts_with('-') && !awaits_value(&texts[at - 1], [command; 2]);
     let mut positionals = (1..texts.len()).filter(is_positional);
     let worker_index = positionals.next().filter(|at| texts[*at] == "worker");
@@ -123,6 +129,8 @@ fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString
         return words;
     };
     let Some(worker) = command.find_subcommand("worker") else { return words };
+
+    // The second word is a Python module, unless it is a subcommand or looks like a typo of one.
     let word = &*texts[next_index];
     let is_module = || Path::new(word).is_dir() || Path::new(word).with_extension("py").is_file();
     let is_misspelt = worker.get_subcommands().any(|inner| is_typo(word, inner.get_name())) && !is_module();

@@ -52,16 +52,20 @@ impl SlownessCheck {
     /// Records the commit times, and the delay of the timer of this check. Returns the state of the disk, and the delay
     /// of the timers in milliseconds, each only if it is a symptom.
     pub(super) fn update(&mut self, times: CommitTimes, lateness: Duration) -> (Option<SlowDisk>, Option<u32>) {
+        // `times` has the number of `finished` commits, the duration of the `last` one, and the age of the `pending`
+        // one. If no commit has finished since the previous check, the store is either stuck or idle.
         let has_finished = std::mem::replace(&mut self.times, times).finished != times.finished;
         self.stuck_checks =
             if times.pending.is_some() && !has_finished { self.stuck_checks.saturating_add(1) } else { 0 };
         self.idle_checks =
             if times.pending.is_none() && !has_finished { self.idle_checks.saturating_add(1) } else { 0 };
+
         let is_late = lateness >= self.late_from;
         let commit = times.last.max(times.pending.unwrap_or_default());
-        // A pause of the process also prolongs its commits.
+        // A pause of the process also prolongs its commits, so the disk is not blamed if the timer was late.
         let is_slow = commit >= SLOW_FROM && !is_late;
         self.needs_commit = is_slow && !has_finished && times.pending.is_none();
+
         let slow = self.commits.update(is_slow.then_some(commit)).map(SlowDisk::Takes);
         let disk = if self.stuck_checks >= HUNG_CHECKS { Some(SlowDisk::Hangs) } else { slow };
         (disk, self.timers.update(is_late.then_some(lateness)))
@@ -77,7 +81,7 @@ impl SlownessCheck {
         self.idle_checks >= IDLE_CHECKS
     }
 
-    /// Returns true if the disk has hung for so long that the node should take no commands.
+    /// Returns true if the disk has hung for so long that the node should take no tasks that run programs.
     pub(super) fn stops_commands(&self) -> bool {
         self.stuck_checks >= NO_COMMANDS_CHECKS
     }
@@ -94,7 +98,8 @@ impl Delays {
         let needed = if self.reported_ms.is_some() { KEPT_FROM } else { REPORTED_FROM };
         self.reported_ms = (delays.len() >= needed).then(|| {
             let median = u32::try_from(delays[delays.len() / 2].as_millis()).unwrap_or(u32::MAX);
-            // Rounded down to a multiple of 50 ms.
+            // Gossip spreads this value, so it should change rarely. It is rounded down to a multiple of 50 ms, and
+            // `with_hysteresis` keeps the earlier value if the new one is close to it.
             with_hysteresis(self.reported_ms, median / 50 * 50)
         });
         self.reported_ms

@@ -1,5 +1,10 @@
 //! Erasures: a node follows the cluster's list of erased tasks, and deletes their outputs, logs and history.
 //!
+//! When an operator erases a task, the replicated state adds it to this list, but its files are still on the nodes. So
+//! each node runs an `ErasureCheck`, which reads the new part of the list page by page, and then has the files deleted.
+//! The check is a `Procedure`, which performs no I/O: `begin` returns a request in `Next::Ask`, the driver carries it
+//! out, and `resume` gets the response and returns the next request.
+//!
 //! A *routine* check runs periodically, with a stale read. An *ordered* check runs at the request of a node, and must
 //! cover all erasures so far, so it reads linearizably.
 
@@ -89,7 +94,8 @@ impl Procedure for ErasureCheck {
                 // A routine check deletes files only if the list has new ranges. An ordered check does so whenever the
                 // list is not empty, so that repeating an erasure also deletes a task log that was still open the first
                 // time.
-                let includes_files = self.position > if self.is_ordered() { 0 } else { cx.erasures.applied };
+                let skipped_ranges = if self.is_ordered() { 0 } else { cx.erasures.applied };
+                let includes_files = self.position > skipped_ranges;
                 if includes_files {
                     // The ledger lists the files that this node must keep and copy, so the erased files leave it.
                     let erased = cx.ledger.ids().into_iter().filter(|id| cx.erasures.tasks.contains(id.task()));

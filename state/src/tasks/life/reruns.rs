@@ -1,8 +1,15 @@
 //! Runs finished work again: a new task takes the place of a finished one.
 //!
-//! A **replay** repeats a dead task, which has failed permanently or was lost. Its idempotency key names that task, so
-//! a client can also send it as an ordinary submission. A **retry** repeats members of a job. Both call
-//! [`Tasks::run_again`].
+//! Suppose that t1 is dead, which means that it has failed permanently or was lost. An operator *replays* it, which
+//! creates t5 with the same input and the stored steps of t1. If t5 dies, too, its replay is t9. The chain t1, t5, t9
+//! is a *lineage*, in which t5 is the *successor* of t1. The first task, t1, is the *origin* of the others (the type
+//! `Resumed`). The keys of their steps are derived from the origin, so they stay the same in every replay.
+//!
+//! A *retry* does the same for the members of a job. Read [`Tasks::run_again`] first, which creates the new task in
+//! both cases. `repetition_of` builds its definition, and the `check_…` functions refuse replays that are not allowed.
+//!
+//! The idempotency key of a replay names its dead task (`replay_key` builds that key, and `replayed_task` parses it).
+//! So a client can also send a replay as an ordinary submission, which `replayed_by` recognises.
 
 use std::time::Duration;
 
@@ -54,11 +61,13 @@ impl Tasks {
     /// Returns the task that a new task replays, if it has a record.
     pub(in crate::tasks) fn replayed_by(&self, spec: &TaskSpec) -> Option<TaskId> {
         let dead = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|_| self.version >= Version::V8)?;
-        // Any client can name a task, but only one that may use its kind can repeat its work.
+        // Any client can name a task in a key. So the new task must also have the same kind and input (`has_work_of`),
+        // which only a client that may use that kind can submit.
         self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
     }
 
-    /// Refuses the replays of a submission that cannot take the place of their dead tasks.
+    /// Refuses the replays of a submission that cannot take the place of their dead tasks. A member of a job cannot be
+    /// replaced while it is closing, or while one of its attempts may still run.
     pub(super) fn check_replays(&self, replayed: &[(u32, TaskId)]) -> Result<(), Refused> {
         replayed.iter().try_for_each(|&(_, dead)| self.check_independent(dead))?;
         require(!replayed.iter().any(|&(_, dead)| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
@@ -68,8 +77,10 @@ impl Tasks {
     /// a replay while a task that a signal has started for the same key is unfinished (W24 in
     /// `docs/internals/rules.md`).
     pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
+        // The last argument of `require` is the id of the task that the refusal names.
         let parent = self.parent_of_dead(dead);
         require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
+        // The rival is that other task with the same key.
         let rival = self.rival_of(dead);
         require(rival.is_none(), RefusalCode::REPLAYED_RIVAL, rival.unwrap_or_default().0)?;
         require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
@@ -90,37 +101,47 @@ impl Tasks {
     }
 
     /// Records the task that repeats a finished one. The new task takes over the old task's steps and its position in a
-    /// job. It inherits the in-doubt mark, with which a task waits for an operator after a restore (see
-    /// `in_doubt_marks`). If the old task ran at the scheduling depth of hooks, so does the new one.
+    /// job.
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
         if self.version >= Version::V9 {
             options.origin = Some(Box::new(self.origin_of(old)));
         } else if spec.once_key.is_some() {
-            // Up to version 8, the record of a replay is the only sign that its dead task was replayed (see
-            // `replay_marks`).
+            // Up to version 8, the record of a replay is the only sign that its dead task was replayed. If `old` is a
+            // replay that was purged, its record would expire immediately. `revive_purged` gives it the retention
+            // period of its dead task, and the new task gets that period, too.
             spec.keep = self.revive_purged(old).unwrap_or(spec.keep);
         }
-        let (mark, is_member) = (self.in_doubt_mark_of_replay(old), options.job.is_some());
+
+        // Create the new task. Its steps are copied first, under the id that `create` is about to assign.
+        let (in_doubt_mark, is_member) = (self.in_doubt_mark_of_replay(old), options.job.is_some());
         let options = self.inherit_steps(old, self.records.last_id().next(), options);
         let id = self.create(&spec, Some(&plan), options.into(), step);
+        // Hooks are scheduled at a special nesting depth, which their repetitions keep.
         if self.records[&old].record().options.depth() == Depth::HOOK {
             self.deepen(id, Depth::HOOK, step);
         }
+
+        // Make it the successor of the old task, in the lineage and in the job.
         self.link(old, id);
         if is_member {
             self.jobs.replace_task(old, id);
+            // The job does not need the old record any more, so it may now be able to expire.
             self.settle(old);
         }
-        if let Some(mark) = mark {
+        // After a restore, the lost cluster may have done this work already. The mark then makes the new task wait for
+        // an operator.
+        if let Some(mark) = in_doubt_mark {
             self.mark_in_doubt(id, mark);
         }
         id
     }
 
     /// Returns the definition with which a finished task runs again. It has the task's limits, but no idempotency key,
-    /// start time or deadline. Each option has an owner, which determines how long it applies (see
-    /// `definition/owners`). The definition keeps the options whose owner lasts at least as long as `kept`.
+    /// start time or deadline.
+    ///
+    /// A replay and a retry keep different options. So each option has an `OptionOwner`, which says how long it
+    /// applies. The definition keeps the options whose owner lasts at least as long as `kept`.
     pub(in crate::tasks) fn repetition_of(
         &self,
         old: TaskId,
@@ -149,10 +170,9 @@ impl Tasks {
         if !record.state().stage().is_final() {
             return None;
         }
-        // Up to version 8, a replay is found only by its idempotency key, which names the dead task (see
-        // `replay_marks`).
-        let marked = || self.records.once_keys().get(&*replay_key(&record.spec().kind, record.id())).copied();
-        self.lineages.successor(record.id()).or_else(marked)
+        // Up to version 8, a replay is found only by its idempotency key, which names the dead task.
+        let found_by_key = || self.records.once_keys().get(&*replay_key(&record.spec().kind, record.id())).copied();
+        self.lineages.successor(record.id()).or_else(found_by_key)
     }
 
     /// Returns the task that the idempotency key of a replay names, if it has a record and this kind.
@@ -167,6 +187,7 @@ impl Tasks {
     /// Returns the original task of which a recorded task is a replay or a retry, or the task itself. A replay from
     /// version 8 does not store its origin, so this follows the lineage.
     pub(in crate::tasks) fn origin_of(&self, id: TaskId) -> Resumed {
+        // Walk back from `id` through its predecessors, until one has a stored origin or the lineage ends.
         let mut first = Resumed { task: id, once_key: None };
         for task in self.lineages.back_from(id) {
             let record = self.records[&task].record();

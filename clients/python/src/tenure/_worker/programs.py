@@ -1,5 +1,9 @@
 """Tracks the processes that an attempt starts or uses, so that they can be stopped with it.
 
+Suppose that a task runs ``subprocess.run(["ffmpeg", ...])`` and is then cancelled. The worker must find that program.
+So ``follow`` wraps three methods of the standard library. Within an attempt, each wrapper gets the attempt and the
+original method, and notes the new process or future in the attempt's ``Work``, its list of what it has started.
+
 On Linux, a program that ``subprocess`` starts is *marked* with a variable in its environment. Its descendants inherit
 the variable, so all of them can be found. Without that mark, only the program itself is known. Stopping it then
 requires ending the whole child process of the worker in which the attempt runs.
@@ -38,11 +42,12 @@ def helpers() -> set[int]:
 
 
 def _start_program(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **kwargs: Any) -> None:
+    """Replace ``Popen.__init__``, which is passed as ``open``: start the program with a mark if that is possible."""
     call, work = _POPEN.bind(program, *args, **kwargs), Work.of(attempt)
     given = call.arguments.get("env")
     variables = _process_environment() if given is None else given
     # `STARTED_BY` shows that the environment is derived from this process's. An environment that the application has
-    # built from scratch is left as it is.
+    # built from scratch is left as it is. A mark can be found only on a system with `/proc`.
     if STARTED_BY in list(variables) and has_proc():
         call.arguments["env"] = {**variables, **work.mark_program()}
         open(*call.args, **call.kwargs)
@@ -65,12 +70,14 @@ def _process_environment() -> dict[str, str]:
 
 
 def _start_process(attempt: Attempt, start: Method, process: BaseProcess) -> None:
+    """Replace ``Process.start``: note the process, unless a pool starts it, because it then serves all attempts."""
     if not IS_POOLED.get():
         Work.of(attempt).add(process)
     start(process)
 
 
 def _submit(attempt: Attempt, submit: Method, /, *args: Any, **kwargs: Any) -> Any:
+    """Replace ``ProcessPoolExecutor.submit``: note the future, but not the processes that the pool starts for it."""
     token = IS_POOLED.set(True)
     try:
         future = submit(*args, **kwargs)

@@ -51,9 +51,13 @@ def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> S
     """
     # For an error that is not a group, `members_of` gives only that error.
     cause, *other_members = members_of(cause)
+
+    # The result gets three layers of attributes: the plain failure's, the cause's, and the overrides.
     defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
     # Code that catches `StepFailed` relies on these attributes, so they override the attributes of the cause.
     overrides = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
+
+    # Try the class of the cause, and then its bases. `instance_of` creates an error without calling `__init__`.
     for cls in type(cause).__mro__:
         is_usable = Exception in cls.__mro__ and not any(base.__name__ in _NEVER_INHERITED for base in cls.__mro__)
         if is_usable and all(isinstance(it, cls) for it in other_members):
@@ -66,8 +70,13 @@ def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> S
 
 
 class _Mixed(Detached):
-    """The first base of each class that combines ``StepFailed`` with the class of an original error."""
+    """The first base of each class that combines ``StepFailed`` with the class of an original error.
 
+    ``Detached`` replaces methods such as ``__str__``, which may need attributes of the original that were not stored.
+    It shows ``_stored_text`` instead.
+    """
+
+    #: The stored step, from which a pickled error is rebuilt.
     _record: Record
 
     # These hide properties of the other class.

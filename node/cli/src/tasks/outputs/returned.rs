@@ -1,7 +1,11 @@
 //! The files that a command returns: they are unpacked into the current directory.
 //!
-//! The files arrive as one tar archive. It is first unpacked into a temporary *staging* directory, from which its files
-//! are moved to their places.
+//! The files arrive as one tar archive. `fetch_returned` downloads it into a temporary file. A thread then unpacks it
+//! into a temporary *staging* directory, and the `Destination` moves the files to their places.
+//!
+//! In `tenure map`, each input line has its own command, and several commands may return a file with the same name. The
+//! parameter `line` is the number of that input line, or 0 for a single task. The `Destination` remembers which archive
+//! each file has come from, and keeps the version with the greatest *rank* (see `origin_of`).
 //!
 //! # Invariants
 //!
@@ -73,10 +77,17 @@ impl OutputFetcher {
         if spawn_blocking(move || destination.lock().has(&origin_copy)).await.unwrap_or(false) {
             return Ok(());
         }
+
+        // Download the archive.
         let mut archive = temporary_file().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
         self.copy_to_draft(command, OutputStream::Returned, sink).await?;
+
+        // The destination searches for sent files that were edited while the command ran, so that `make` still notices
+        // these edits. It may postpone that search, and the timer starts it even if no further archive arrives.
         self.search_timer.get_or_init(|| SearchTimer::start(self.destination.clone()));
+
+        // Unpack the archive on another thread. If this future is dropped, `_stop` stops that thread.
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
         let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;
@@ -109,7 +120,8 @@ impl Read for Stoppable<'_> {
     }
 }
 
-/// Identifies the archive of a command. Returns `None` if the command has returned no files.
+/// Identifies the archive of a command. Its rank is the input line, or else the number of the task. `series` is the
+/// command's schedule or job. Returns `None` if the command has returned no files.
 fn origin_of(command: &CommandOutput, line: u64) -> Option<FileOrigin> {
     let file = command.files.returned_file.as_ref()?;
     let rank = if line == 0 { parse::task(&command.task).map_or(0, |id| id.0) } else { line };

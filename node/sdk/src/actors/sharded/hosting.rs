@@ -4,9 +4,14 @@
 //! changes of the granted shards, events of the actors and timers. It then carries out the host's orders: it starts and
 //! stops actors, passes messages to them, and sends responses.
 //!
-//! An *instance* is the running actor of one key. The nodes that host a kind form a *set*, in which each is a *member*
-//! through its session. A session's *holding* is the list of the shards that are granted to it. Before a shutdown, the
-//! host *quiesces*: it refuses new work, so that the running handlers can finish.
+//! Suppose that a message arrives for a key whose actor does not run. `receive` gives the request to the host, which
+//! orders a start. `start` creates an *instance*, the running actor of one key, and adds futures for its start and its
+//! end to `pending`. When such a future resolves, `on_event` tells the host, which then orders `pass` to deliver the
+//! message. The outcome returns in the same way. Read `run` first, then `carry_out_orders` and `on_event`.
+//!
+//! The nodes that host a kind form a *set*, in which each is a *member* through its session. A session's *holding* is
+//! the list of the shards that are granted to it. Before a shutdown, the host *quiesces*: it refuses new work, so that
+//! the running handlers can finish.
 //!
 //! # Invariants
 //!
@@ -52,29 +57,35 @@ pub fn hosted<A: Actor>(kind: Sharded, make: impl Fn(ActorCx) -> (A, A::Argument
 struct ShardHostDriver {
     /// This node's session in the set of hosts of the kind.
     member: HostSession,
+    /// The application's actor type, which creates the instances and decodes their messages.
     code: Arc<dyn ErasedActor>,
     host: ShardHost,
     /// The connection to the router, through which responses reach the senders.
     port: Port,
+    /// Reports failing and stuck actors.
     reporter: TroubleReporter,
     instances: HashMap<Arc<str>, ShardedInstance>,
-    /// The starts, messages, replies and ends that the host waits for.
+    /// The starts, messages, replies and ends that the host waits for. A future yields `None` if it has no event.
     pending: FuturesUnordered<BoxFuture<'static, Option<HostingEvent>>>,
     /// The requests to the cluster that are in progress.
     requests: HostFutures,
 }
 
+/// The result of a future in `pending`. The string is the key of an instance.
 enum HostingEvent {
+    /// The instance has started. The id tells it from an earlier instance with the same key.
     Started(Arc<str>, ActorId),
     /// The instance with this key may have the outcome of its message.
     Finished(Arc<str>),
     Ended(Arc<str>, InstanceEnd),
+    /// A reply or a fencing token, which the host gets unchanged.
     Input(ShardHostInput),
 }
 
 /// Hosts the actors until the session has left the set, and returns the reason for the end.
 async fn serve(member: HostSession, code: Arc<dyn ErasedActor>, settings: HostSettings) -> Error {
     let Some(router) = member.client.backend().router() else { return super::outgoing::no_links() };
+    // Senders address this host by the id of its session.
     let (port, deliveries) = router.open(member.session.id().0);
     let (host, reporter) = (ShardHost::new(settings, actors::now()), TroubleReporter::new(&member));
     let (instances, pending, requests) = Default::default();
@@ -83,18 +94,23 @@ async fn serve(member: HostSession, code: Arc<dyn ErasedActor>, settings: HostSe
 }
 
 impl ShardHostDriver {
+    /// Steps the host until the session has left the set, or until the host is closed and has no actors.
     async fn run(mut self, mut deliveries: Deliveries, settings: HostSettings) -> Result<(), Error> {
+        // A node that shuts down asks the host to quiesce through `signals`, and waits for at most `quiescing_max`.
         let signals = self.member.signals.clone();
         let mut quiescing = Quiescing::new(self.port.node(), signals.quiescing.subscribe());
         *signals.quiescing_max.lock() = settings.stop_timeout;
         let no_quorum = self.member.signals.no_quorum.clone();
+
         let mut holding = self.next_holding(Revision(0));
         let (mut timer, mut deadline) = (Box::pin(tokio::time::sleep(Duration::ZERO)), None);
         // The host is closed when the node shuts down without a quorum. The loop then continues only until the actors
         // have stopped.
         let mut is_closed = false;
         while !is_closed || self.host.actors() > 0 {
+            // Waits for one input.
             tokio::select! {
+                // A request to the cluster has failed.
                 Err(why) = join_all(&mut self.requests) => return Err(why),
                 changed = &mut holding => {
                     let Some(changed) = changed? else { break };
@@ -102,6 +118,7 @@ impl ShardHostDriver {
                     quiescing.is_only_host = changed.grants.len() == settings.shards as usize;
                     self.step(ShardHostInput::Holding(changed));
                 }
+                // The host must begin or cease to refuse new work.
                 input = quiescing.next_input() => self.step(input),
                 () = no_quorum.cancelled(), if !is_closed => {
                     is_closed = true;
@@ -116,6 +133,7 @@ impl ShardHostDriver {
                     self.reporter.report(self.host.trouble(), &mut self.requests);
                 }
             }
+
             // Handles all other inputs that are ready, so that their responses share frames.
             for _ in 0..deliveries.len() {
                 deliveries.try_recv().into_iter().for_each(|delivery| self.receive(delivery));
@@ -124,14 +142,16 @@ impl ShardHostDriver {
                 self.on_event(event);
             }
             self.carry_out_orders();
-            if let Some(receiver) = quiescing.take_request_if(|| self.host.has_quiesced()) {
-                // The shutdown continues when `receiver` is dropped, so keep it until the callbacks that the actors are
-                // running have returned. `has_quiesced` does not cover all of them: the host does not know the handlers
-                // of timers, and a slow handler may outlast the time for which the host refuses new work.
+
+            // The node's shutdown waits until its request to quiesce is dropped. Keep the request until the callbacks
+            // that the actors are running have returned. `has_quiesced` does not cover all of them: the host does not
+            // know the handlers of timers, and a slow handler may outlast the time for which the host refuses new work.
+            if let Some(request) = quiescing.take_request_if(|| self.host.has_quiesced()) {
                 let callbacks = Vec::from_iter(self.instances.values().filter_map(ShardedInstance::present_callback));
-                self.pending
-                    .push(futures_util::future::join_all(callbacks).map(|_| drop(receiver)).map(|()| None).boxed());
+                let release_request = futures_util::future::join_all(callbacks).map(|_| drop(request));
+                self.pending.push(release_request.map(|()| None).boxed());
             }
+
             let next = self.host.next_deadline();
             // The timer is set again only if it has fired or the deadline has changed.
             if deadline.replace(next) != Some(next) {
@@ -172,7 +192,7 @@ impl ShardHostDriver {
         self.reporter.ended(self.instances.len());
         self.instances.clear();
         self.step(ShardHostInput::Abort);
-        // The shards stay with the session, because a killed actor may not have ended yet.
+        // Only the responses are sent. The shards are not released, because a killed actor may not have ended yet.
         for order in self.host.take_orders() {
             if let ShardHostOrder::Respond(to, responses) = order {
                 self.port.send(to, ShardFrame::Responses(responses));
@@ -283,6 +303,7 @@ impl ShardHostDriver {
         self.instances.insert(key, instance);
     }
 
+    /// Gives a message to an instance. Adds futures for the message's outcome and, if it is a call, for its reply.
     fn pass(&mut self, key: Arc<str>, &Passed { from, ref message, timeout, depth }: &Passed) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
         let ((finished, reply), id) = (instance.pass(&*self.code, message, (timeout, depth)), message.id);

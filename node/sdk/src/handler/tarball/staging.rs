@@ -39,13 +39,15 @@ use super::{
 /// dropped.
 #[derive(Debug)]
 pub struct Staging {
+    /// The destination of the files.
     root: PathBuf,
     directories: BTreeMap<PathBuf, StagedDirectory>,
     files: Vec<StagedFile>,
+    /// The files and directories that were sent to the command, as listed after the last entry of the archive.
     trees: Vec<SentTree>,
     /// The time at which the last file was written, by the clock of the file system.
     arrival_ns: u64,
-    /// It is closed first, because NFS cannot remove an open file.
+    /// The lock file. This field precedes `directory` so that it is closed first: NFS cannot remove an open file.
     _lock: File,
     directory: TempDir,
 }
@@ -107,6 +109,7 @@ impl Staging {
         let mut staging = Self { root, directories, files, trees: Vec::new(), arrival_ns: 0, _lock: lock, directory };
         let trailer = entries::for_each(archive, |entry| {
             match entry {
+                // This entry asks to remove everything under a name, which is never done with local files.
                 TarEntry::Replacement(_) => {}
                 TarEntry::Directory { name, mode, note } => {
                     staging.directories.insert(name, StagedDirectory { mode: mode_limit(mode, note), note });
@@ -199,8 +202,12 @@ impl Staging {
         mut before_rename: impl FnMut(&StagedFile) -> io::Result<()>,
     ) -> io::Result<BTreeSet<PathBuf>> {
         let (new_times, mut restricted) = (self.new_times(), BTreeSet::new());
-        // Fetching some files again must not make a directory look newly built.
-        let times = self.directory_times(&new_times, files.len() == self.files.len());
+        // The times of the directories are computed now, before any move changes them. Fetching only some files again
+        // must not make a directory look newly built.
+        let is_whole = files.len() == self.files.len();
+        let directory_times = self.directory_times(&new_times, is_whole);
+
+        // Create the directories.
         let parents = files.iter().filter_map(|file| file.name.parent());
         // An existing directory may be a link that leads outside. That matters only if something is written there.
         let missing = self.directories.keys().map(PathBuf::as_path).filter(|name| !self.root.join(name).is_dir());
@@ -208,6 +215,8 @@ impl Staging {
             let mode = self.directories.get(name).map_or(MODE_BITS, |directory| directory.mode);
             create_inside(&self.root, name, mode).map_err(with_path(name))?;
         }
+
+        // Give all drafts their times and permissions, so that an error here replaces no file.
         for file in files {
             // A file that the command has not written keeps the time in its note.
             if let Some(note) = file.note {
@@ -216,12 +225,16 @@ impl Staging {
             }
             file.adapt_to(&self.root.join(&file.name), &mut restricted).map_err(with_path(&file.name))?;
         }
+
+        // Move the drafts to their places.
         for &file in files {
             file.move_to(&self.root.join(&file.name), &mut restricted, || before_rename(file))
                 .map_err(with_path(&file.name))?;
         }
+
+        // Set the times of the directories, except where a symbolic link leads outside.
         let root = self.root.canonicalize()?;
-        for (path, time) in times {
+        for (path, time) in directory_times {
             if path.canonicalize().is_ok_and(|path| path.starts_with(&root)) {
                 // Only the owner of a directory may do this.
                 let _ = set_modified(&path, time);
@@ -237,6 +250,7 @@ impl Staging {
         }
     }
 
+    /// Stores the content of one file as a durable draft, whose name is its index in `files`.
     fn write(
         &mut self,
         name: PathBuf,
@@ -257,7 +271,9 @@ impl Staging {
     /// earlier write a slightly earlier time.
     fn new_times(&self) -> NewTimes {
         let notes = self.files.iter().map(|file| file.note).chain(self.directories.values().map(|it| it.note));
+        // `is_new` marks an entry that the command has written.
         let order = BTreeSet::from_iter(notes.flatten().filter(|note| note.is_new).map(|note| note.modified_ns));
+        // Two writes get times that differ by the resolution of the local file system.
         let step_ns = resolution_ns(self.arrival_ns);
         let times = std::iter::successors(Some(self.arrival_ns), |time| Some(time.saturating_sub(step_ns)));
         NewTimes(order.into_iter().rev().zip(times).collect())
@@ -331,6 +347,8 @@ impl StagedFile {
         (old | execute | OWNER_WRITE) & self.mode
     }
 
+    /// Renames the draft to its destination. If that is on another file system, the draft is first copied to a
+    /// temporary file beside the destination, so that the replacement is still atomic.
     fn move_to(
         &self,
         destination: &Path,
