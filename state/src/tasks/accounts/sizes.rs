@@ -49,7 +49,7 @@ impl Tasks {
             return without_options;
         }
 
-        // `options` has the options of single tasks, by their indexes in `tasks`. Only those of fresh tasks count.
+        // `options` has the options of single tasks, by their indexes in `tasks`. Only fresh tasks count.
         let is_fresh = |index: u32| tasks.get(index as usize).is_some_and(|spec| self.is_fresh(spec));
         let new_options = || options.iter().filter(|(index, _)| is_fresh(**index)).map(|(_, options)| options);
         // Each combination of submitter, tenant and resources may need its own queue.
