@@ -3,26 +3,26 @@
 //! Gossip alone has gaps. A lost piece of news stays lost, late joiners never hear old news, and two halves of a
 //! cluster that consider each other down never communicate again. So a node compares tables when it joins, from time to
 //! time with a random member, and with an absent node, which heals a partition in seconds. The same message is the
-//! first one to a seed, of which only the address is known.
+//! first one to a *seed*, a node from the join list, of which only the address is known.
 //!
 //! A short table is sent whole. A longer one is divided into *parts*, and a node first sends a *digest*, a summary by
 //! which the receiver finds the parts that differ (see `digest`). Only those parts are sent, or all parts to a node
 //! that joins. A member is *active* if it is alive or suspected, and *absent* if it is down or has left. The parts lack
 //! the absent members: a node reports those when another node lists them as active.
 //!
-//! Three timers begin an exchange: `rejoin`, `sync_with_active` and `sync_with_absent`. To *greet* a node is to ask it
-//! for its table. The receiver handles the message in `on_sync`, which calls `merge` and then `answer`.
+//! Three timers begin an exchange: `rejoin`, `sync_with_active` and `sync_with_absent`. Suppose that node A joins
+//! through the seed B:
 //!
-//! # Terms
+//! 1. A *greets* B: it asks for B's table, and sends its own short one (`greet`).
+//! 2. B handles that in `on_sync`. It adds A's entries to its table (`merge`), and sends its own entries (`answer`).
+//! 3. A merges these entries in the same way. An entry has only the version of a member's *tags*, the facts that the
+//!    member publishes about itself, so A then asks for the tags that it lacks (`ask_for_newer_tags`).
 //!
-//! * foca is the SWIM library. It has a second, smaller table, whose entries are called *rows*. `load` copies a member
-//!   into that table, `admit` decides whether a report may be passed to foca, and `apply` passes it. `count` only adds
-//!   a failed call into foca to the statistics.
-//! * To *renew* its identity, a node that was declared down joins again under a greater one.
-//! * *Holders* are the members that store the log.
-//! * A *confined* node reaches workers only through a voter, its *relay* (see `relay`).
-//! * An *item* is a fact that gossip carries beside the table: a node's tags, a leave message, or the current master.
-//! * A *tombstone* is what remains of a member that was removed from the table.
+//! Tags, leave messages and the current master travel beside the table as *items*.
+//!
+//! Changes of a member go through foca, the SWIM library, which has a second, smaller table whose entries are called
+//! *rows*. After each change, `process_foca_changes` updates our table from it. A node that was declared down comes
+//! back by *renewing* its identity: it joins again under a greater one.
 //!
 //! # Invariants
 //!
@@ -54,6 +54,7 @@ impl Engine {
             return;
         }
         self.rejoin_at = now + self.jitter(self.timing.rejoin);
+        // Greet a few members, whether they are down or are being probed, and a few seeds.
         let mut known = self.unreachable();
         known.extend(self.neighbour_peers().map(|peer| peer.id.addr));
         let mut targets = known.into_iter().sample(&mut self.rng, REJOINS_PER_ROUND);
@@ -67,8 +68,9 @@ impl Engine {
 
     /// Compares member tables with a random active member.
     pub(super) fn sync_with_active(&mut self, now: Nanos, effects: &mut GossipEffects) {
-        // The interval doubles up to `longest`, which grows with the size of the cluster (`scale`). A confined node
-        // keeps the short interval, because it gets most of its news from these exchanges.
+        // The interval doubles up to `longest`, which grows with the size of the cluster (`scale`). A *confined* node
+        // reaches workers only through a voter, its *relay*. It gets most of its news from exchanges with that relay,
+        // so it keeps the short interval.
         let longest = if self.is_confined() { self.timing.sync } else { self.timing.sync * self.scale() };
         self.sync_gap = (self.sync_gap * 2).min(longest);
         self.sync_at = now + self.jitter(self.sync_gap);
@@ -88,19 +90,21 @@ impl Engine {
         let mut targets = self.unreachable();
         targets.extend(self.seeds.iter().copied().filter(|seed| self.member_at(*seed).is_none()));
         let Some(&target) = targets.choose(&mut self.rng) else { return };
+        // A cluster is *large* if this node knows at least 16 active members.
         if self.is_large() {
             // An active member may have taken the address. It would answer every greeting with its whole table.
             self.send_digest(target, effects);
             if self.seeds.contains(&target) {
                 // Releases before 0.8 drop a digest, and a seed that has restarted may know no other node.
-                self.send_entries(target, Vec::new(), false, effects);
+                self.send_entries(target, Vec::new(), /* wants_reply */ false, effects);
             }
         } else {
             self.greet(target, effects);
         }
     }
 
-    /// Returns the addresses of the members that were most recently declared down, both holders and others.
+    /// Returns the addresses of the members that were most recently declared down. The *holders*, the members that
+    /// store the log, have a list of their own.
     fn unreachable(&self) -> Vec<SocketAddr> {
         [Absence::Holder, Absence::Down]
             .into_iter()
@@ -114,28 +118,35 @@ impl Engine {
     /// Merges the member table of another node into this one, and responds.
     pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut GossipEffects) {
         let sender = sync.from;
+        // A message with this node's id is its own, unless another process runs on a copy of its data directory.
         if sender.node == self.me().node {
             if self.is_duplicate_identity(&sender) {
                 self.on_duplicate(now, effects);
             }
             return;
         }
+        // A sender that was removed from the table is told to renew its identity first.
         if !self.admit_sender(sender, from, effects) {
             return;
         }
-        let identity = *self.me();
+
+        // Take in what the sender knows: about this node, its items, and about the other members.
+        let identity_before = *self.me();
         self.apply_own_entry(now, &sync.entries, effects);
         for item in &sync.items {
             self.add_broadcast(item);
         }
         self.merge(now, sync, effects);
         self.mark_heard(now, &sender);
+
+        // Ask for what this node lacks, and tell the sender what it has wrong.
         self.ask_for_newer_tags(sync, from, effects);
         self.send_corrections(&sync.entries, from, effects);
         // If this node has just renewed its identity, the sender must learn it, even if it expects no response.
-        if sync.wants_reply || identity != *self.me() {
+        if sync.wants_reply || identity_before != *self.me() {
             self.answer(sender.node, from, &sync.entries, effects);
         } else if self.peers.get(sender.node).is_some_and(|peer| *peer.id == sender && !peer.is_active()) {
+            // The sender is alive but still counts as absent here. This message makes it renew its identity.
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
         }
     }
@@ -151,6 +162,7 @@ impl Engine {
         if identity != *self.me() {
             return;
         }
+        // foca renews the identity when it is told that this node is down. `count` only records a failure of that call.
         let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(identity)), true, &mut self.outbox);
         self.count(outcome);
         self.process_foca_changes(now, effects);
@@ -206,8 +218,12 @@ impl Engine {
     /// Adds the sender and the entries of its table to this node's table.
     fn merge(&mut self, now: Nanos, sync: &Sync, effects: &mut GossipEffects) {
         let me = self.me().node;
+        // The sender is evidently alive. `load` copies it into foca's table, and `apply` passes a report to foca. The
+        // second argument of `apply` says whether foca gossips the report further.
         self.load(sync.from.node);
         self.apply([foca::Member::new(sync.from, sync.generation, State::Alive)], !self.is_congested());
+
+        // Collect the reports about other members that `admit` allows to be passed to foca.
         let mut rows = Vec::new();
         for entry in sync.entries.iter().filter(|entry| entry.id.node != me && entry.id.node != sync.from.node) {
             // An *unwelcome* identity may come from a copy of a data directory, so its leave message is ignored.
@@ -222,6 +238,7 @@ impl Engine {
                 rows.push(foca_row(entry));
             }
         }
+
         // The rows are not gossiped further in a large cluster, where most other nodes have them already, or if foca
         // already has a full packet of reports to spread (`is_congested`). An early push-pull carries them instead.
         let is_spread = !self.is_large() && !self.is_congested();
@@ -232,7 +249,7 @@ impl Engine {
         self.process_foca_changes(now, effects);
     }
 
-    /// Records that a process has left. This is news for gossip only if the member is listed.
+    /// Records that a process has left. That is gossiped if the member is in the table, and otherwise only stored.
     fn note_leave(&mut self, identity: &Identity) {
         let Ok(item) = broadcasts::item(&Item::Leave { node: identity.node, incarnation: identity.incarnation }) else {
             return;
@@ -249,7 +266,7 @@ impl Engine {
         let absent: Vec<Entry> =
             entries.iter().filter(|entry| is_active(entry)).filter_map(|entry| self.correction(entry)).collect();
         if !absent.is_empty() {
-            self.send_entries(to, absent, false, effects);
+            self.send_entries(to, absent, /* wants_reply */ false, effects);
         }
     }
 
@@ -258,11 +275,13 @@ impl Engine {
         if let Some(peer) = self.peers.get(entry.id.node) {
             return (!peer.is_active() && *peer.id >= entry.id).then(|| self.entry(peer));
         }
+        // A member that was removed from the table has left a *tombstone*.
         let tombstone = self.broadcasts.lock().tombstones.covering(&entry.id)?;
         let has_left = tombstone.has_left && tombstone.incarnation == entry.id.incarnation;
         Some(Entry { state: if has_left { EntryState::Left } else { EntryState::Down }, tags_version: 0, ..*entry })
     }
 
+    /// Requests the tags of the active members for which the sender has a newer version.
     fn ask_for_newer_tags(&mut self, sync: &Sync, from: SocketAddr, effects: &mut GossipEffects) {
         let nodes: Vec<NodeId> = {
             let broadcasts = self.broadcasts.lock();
@@ -280,7 +299,7 @@ impl Engine {
     /// Asks a node for its table, and sends this node's table if it is short.
     fn greet(&mut self, to: SocketAddr, effects: &mut GossipEffects) {
         let entries = if self.is_table_short() { self.all_entries() } else { Vec::new() };
-        self.send_entries(to, entries, true, effects);
+        self.send_entries(to, entries, /* wants_reply */ true, effects);
     }
 
     /// Sends the table to `node`, which has sent `theirs`. The members with the log come first, with their tags.
@@ -293,9 +312,10 @@ impl Engine {
         let is_missing = |node: &NodeId| !theirs.iter().any(|entry| entry.id.node == *node && entry.tags_version > 0);
         let missing: Vec<NodeId> = holders.iter().map(|peer| peer.id.node).filter(is_missing).collect();
         let first: Vec<Entry> = self.peers.get(node).into_iter().chain(holders).map(|peer| self.entry(peer)).collect();
+        // Send the tags that the node lacks, as if it had asked for them.
         self.on_want_tags(&missing, to, effects);
         if self.is_table_short() {
-            self.send_entries(to, self.all_entries(), false, effects);
+            self.send_entries(to, self.all_entries(), /* wants_reply */ false, effects);
         } else {
             self.send_parts(to, first, (0..PARTS).collect(), NEWCOMER_ENTRIES_PER_ROUND, effects);
         }
@@ -325,7 +345,7 @@ impl Engine {
                 .map(|peer| self.entry(peer)),
         );
         self.sent_entries += entries.len();
-        self.send_entries(to, entries, false, effects);
+        self.send_entries(to, entries, /* wants_reply */ false, effects);
     }
 
     /// Sends entries in one or more datagrams. Only the last one asks for a response.

@@ -74,10 +74,12 @@ class TaskFunction(Generic[P, R_co]):
         pause_on: Errors = (),
         **options: Unpack[TaskOptions],
     ) -> None:
+        # Check and store the options.
         check_options(options, TaskOptions)
         update_wrapper(self, function)
         #: The task type. It defaults to the function's name.
         self.kind = name or function.__name__
+        #: The options that the decorator has set.
         self._declared = given(options)
         # Convert the options to request fields only to validate them, so that a wrong value fails at the definition.
         # The failure hook is converted later, because that calls the `on_submit` callbacks.
@@ -88,6 +90,8 @@ class TaskFunction(Generic[P, R_co]):
         self.retry_on = None if retry_on is None else classes_of(retry_on)
         #: The errors that pause the task in place of failing its attempt.
         self.pause_on = classes_of(pause_on, "pause_on")
+
+        # Make this object usable in place of the function.
         self._set_function(function)
         # `functools.wraps` copies the attributes of an object to a decorator above it, but not its methods.
         # So the methods are stored as attributes, bound to this task.
@@ -96,6 +100,8 @@ class TaskFunction(Generic[P, R_co]):
             # A function that is also a task of Celery or RQ keeps their `delay`.
             foreign = None if any(wrapped_by(function, TaskFunction)) else getattr(function, method, None)
             vars(self)[method] = foreign or getattr(type(self), method).__get__(self)
+
+        # Record the facts by which two functions with one task type are told apart.
         self._origin = _Origin.of(function)
         #: The function that ``@tenure.task`` has marked, without the decorators above the task.
         self._marked = function
@@ -106,6 +112,8 @@ class TaskFunction(Generic[P, R_co]):
         #: functions, which unwrap the values for hooks.
         self._shown_call: Callable[[Any, Any], tuple[Sequence[Any], Mapping[str, Any]]] | None = None
         self._shown_result: Callable[[Any], Any] | None = None
+
+        # Register the task. A local function or a lambda with an explicit name is left out of the search for clashes.
         if name is None or self._origin.has_path:
             _DEFINED.setdefault(self.kind, {})[self._origin.module, self._origin.name] = self._origin
         MARKED[id(self)] = self
@@ -219,10 +227,13 @@ class TaskFunction(Generic[P, R_co]):
         self._warn_if_displaced()
         if self._owns_kind:
             return
-        if not self._has_chosen_kind:  # With a chosen kind, one function may be a stub of the other.
+        # Submitting two functions under one default name is an error. With an explicit name it is not, because one
+        # function may be a stub of the other.
+        if not self._has_chosen_kind:
             first = _SUBMITTED.setdefault((nodes, self.kind), self._origin)
             if first.is_namesake(self._origin):
                 raise _same_kind(self.kind, first, self._origin)
+        # Another function that is merely defined with this task type causes a warning.
         for other in filter(self._origin.is_rival, tuple(_DEFINED.get(self.kind, {}).values())):
             warnings.warn(str(_same_kind(self.kind, self._origin, other)), RuntimeWarning, stacklevel=5)
 

@@ -5,24 +5,31 @@
 //! another branch. So the cluster numbers the steps in the order in which they end (the *number* of a step is its
 //! `end_order`), and each attempt returns them in that order.
 //!
-//! A step is **open** from its beginning until it returns to the handler. A step that has its outcome waits for its
-//! **turn** to return. The handler is **at rest** when it has reacted to the last outcome and only waits. Then the
-//! driver (`steps::driver`) gives the turn to the open step that has ended first. New work begins only when no open
-//! step has an outcome, so the loser of a race is dropped before it can run again.
+//! `OpenSteps` keeps the books for that, and the driver (`steps::driver`), which polls the handler, acts on them:
 //!
-//! `enter` opens a step and gives it a ticket, which identifies it within the attempt. At rest, the driver calls `next`
-//! to choose what happens, and `proceed` to wake the chosen steps. `leave` removes a step when it returns.
+//! 1. The handler reaches a step. `enter` *opens* it, and gives it a ticket that identifies it within the attempt.
+//! 2. Even if the step has its outcome, it does not return yet. The driver waits until the handler is *at rest*: it has
+//!    reacted to the last outcome, and only waits.
+//! 3. `next` chooses the open step that has ended first, and `proceed` wakes it. It is now this step's *turn*.
+//! 4. The step returns to the handler, and `leave` removes it.
 //!
-//! A deployment may have **added** a step in front of stored steps: the code was `a; b` when both were stored, and is
-//! `a; new; b` in this attempt. The added step has no outcome, or its outcome is newer than the outcomes of all steps
-//! behind it. It goes first whenever the next stored step in the order is one that the handler has not reached, because
-//! the handler may reach that step only through the added one. Otherwise the branches would finish in another order.
+//! New work begins only when no open step has an outcome, so the loser of a race is dropped before it can run again.
+//! Read `next` first. The methods above it mostly record or report the facts that it uses.
 //!
-//! A step that has lost a race in an earlier attempt is **held**: it may not return, so that it loses again (see
-//! `races`). It may begin only if a busy handler has not reached the winner in time (see `begin_held`).
+//! # Three complications
 //!
-//! A handler may also keep a step's future without polling it, as a buffered stream does. A **roll call** finds such
-//! steps: it wakes the steps, and counts for each one the wake-ups that no poll has followed.
+//! **Added steps.** Suppose that the code was `a; b` when both steps were stored, and is `a; new; b` after a
+//! deployment. `b` is next in the stored order, but the handler can reach it only through `new`. So `new` goes first,
+//! although it has no outcome or a newer one. Otherwise a concurrent branch would overtake `b`. `is_added_before`
+//! recognises this.
+//!
+//! **Held steps.** A step that has lost a race in an earlier attempt is *held*: it may not return, so that it loses
+//! again. `races` knows the losers. A held step may begin only if a busy handler has not reached the winner in time
+//! (`begin_held`).
+//!
+//! **Steps that are not polled.** A handler may keep a step's future without polling it, as a buffered stream does.
+//! Giving the turn to such a step would block all others. So a *roll call* wakes the steps, and counts for each one the
+//! wake-ups that no poll has followed.
 //!
 //! # Invariants
 //!
@@ -51,19 +58,22 @@ pub(crate) struct OpenSteps {
     is_order_stored: bool,
     /// True from the return of a step until the handler is at rest.
     is_reacting: bool,
-    /// The number of steps that have begun or returned.
+    /// The number of times that a step has been opened or has returned. It shows whether the handler has made progress.
     changes: u64,
     /// The number and the end time of the last step that has returned in the stored order.
     last_end: StepEndMark,
+    /// The stored order of the ends.
     ends: EndOrder,
     /// The value of `newest` when a step last returned an outcome. Only steps up to this ticket can lose to it.
     rivals: StepTicket,
+    /// The winners and losers of races, in earlier attempts and in this one.
     pub(crate) races: Races,
 }
 
 /// The [`StepRecord::end_order`] of the steps, as far as the attempt knows them.
 #[derive(Default)]
 struct EndOrder {
+    /// The end of each step that has a number, by the step's name.
     by_name: HashMap<String, StepEndMark>,
     /// The numbers of the stored steps that the attempt has not reached.
     unreached: BTreeSet<u32>,
@@ -175,6 +185,7 @@ impl OpenSteps {
     /// Notes that the handler has reached a stored step.
     pub(crate) fn note_reached(&mut self, ticket: StepTicket, stored: &StepRecord) {
         self.ends.unreached.remove(&stored.end_order);
+        // If an attempt has changed the step but no time is stored, the step began at an unknown time, which is zero.
         let began = stored.began.or((stored.attempt > 0).then_some(ClusterTime(0)));
         self.steps.entry(ticket).and_modify(|step| step.began = began.unwrap_or(ClusterTime::NEVER));
     }
@@ -200,7 +211,7 @@ impl OpenSteps {
         self.races.note_checkpoint(has_checkpoint);
     }
 
-    /// Notes that a wait is withdrawn.
+    /// Forgets the end of a wait that is withdrawn, which means that it gives its signal back.
     pub(crate) fn forget_end(&mut self, name: &str) {
         if let Some(end) = self.ends.by_name.remove(name) {
             self.ends.unreached.remove(&end.order);
@@ -212,7 +223,8 @@ impl OpenSteps {
         self.ends.unreached.first().is_some_and(|first| *first < order)
     }
 
-    /// Returns true if this step was added, and the last outcome has overtaken the stored steps that may follow it.
+    /// Returns true if this step was added, and should have gone before the step that has returned last. That outcome
+    /// has then overtaken the stored steps that follow the added one.
     pub(crate) fn is_overtaken_addition(&self, ticket: StepTicket) -> bool {
         self.steps.get(&ticket).is_some_and(|step| self.is_added_before(step, self.last_end))
     }
@@ -267,6 +279,7 @@ impl OpenSteps {
         Contradiction::Awaited { loser, winner }
     }
 
+    /// Removes a step without counting that as a return, unlike `leave`.
     pub(crate) fn remove(&mut self, ticket: StepTicket) {
         self.steps.remove(&ticket);
     }
@@ -308,6 +321,7 @@ impl OpenSteps {
         self.steps.entry(ticket).and_modify(|step| step.phase = phase);
     }
 
+    /// Notes that the handler has polled a step, which answers all roll calls so far.
     pub(crate) fn note_poll(&mut self, ticket: StepTicket, waker: &Waker) {
         if let Some(step) = self.steps.get_mut(&ticket) {
             step.waker.clone_from(waker);
@@ -355,6 +369,7 @@ impl OpenSteps {
             ends.by_name.insert(record.name.clone(), StepEndMark { order: record.end_order, time: record.ended });
             ends.scattered.extend((record.end_order > ends.complete).then_some(record.end_order));
         }
+        // Advance `complete` over the numbers that follow it without a gap.
         while ends.scattered.remove(&ends.complete.saturating_add(1)) {
             ends.complete += 1;
         }
@@ -388,8 +403,8 @@ impl OpenSteps {
     /// Returns the next event of a handler that is at rest. Only the steps that the handler polls are considered, and
     /// a held step only if no other step can proceed.
     ///
-    /// 1. If no step has a position in the order, the steps without an outcome may begin.
-    /// 2. Otherwise the step with the lowest position is the candidate, but a step that was added before it goes first.
+    /// 1. If no step has a `rank`, its position among the steps that return, the steps without an outcome may begin.
+    /// 2. Otherwise the step with the lowest rank is the candidate, but a step that was added before it goes first.
     /// 3. The candidate returns, unless it is still working, or the attempt must first read the steps again.
     pub(crate) fn next(&self) -> NextStepEvent {
         let live = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
@@ -427,6 +442,7 @@ impl OpenSteps {
                 NextStepEvent::Read
             }
             StepPhase::Returning | StepPhase::Beginning => NextStepEvent::Return(candidate, rank),
+            // The step is known to have ended, but it still waits for its record, which a read delivers.
             StepPhase::Parked | StepPhase::Deferred => NextStepEvent::Read,
             StepPhase::Active | StepPhase::Halted => NextStepEvent::Await(candidate),
         }
@@ -442,6 +458,7 @@ impl OpenSteps {
         // The events for which earlier steps are about to wait.
         let mut claimed = BTreeSet::<String>::new();
         for (ticket, step) in &mut self.steps {
+            // The loser of an earlier race does not begin.
             if next == NextStepEvent::Begin && !step.is_start && self.races.winner_over(&step.name).is_some() {
                 continue;
             }
@@ -473,8 +490,12 @@ impl OpenSteps {
         !step.is_start && self.races.winner_over(&step.name).is_some() && is_ready()
     }
 
-    /// Returns true if a step was added by a deployment: it began only after `end`, and the handler has not reached a
-    /// stored step that ended between the opening of this step and `end`.
+    /// Returns true if a deployment has added this step, and it must go before the step that has ended at `end`. Two
+    /// facts show that:
+    ///
+    /// * A stored step is due before `end`, and the handler has not reached it, so it may be waiting behind this step.
+    ///   Only stored steps that have ended since this step was opened count.
+    /// * This step had not begun before `end`, so it was not part of the code that produced that order.
     fn is_added_before(&self, step: &OpenStep, end: StepEndMark) -> bool {
         let missing = self.ends.unreached.range(step.opened_after..).next();
         !self.ends.has_checkpoint && missing.is_some_and(|order| *order < end.order) && Some(step.began) >= end.time

@@ -8,6 +8,10 @@
 //! A tenant has one share for each kind: its largest fraction of the slots, or of any one resource, of the workers that
 //! offer the kind. For example, a tenant that holds 2 of 16 slots and 3 of 4 GPUs has a share of 3/4. Counting attempts
 //! instead would favour the tenant with the larger tasks.
+//!
+//! The master keeps a `TenantSums` with what the running attempts hold, and updates it with a `ShareChange` whenever an
+//! attempt takes or frees its slot. During a *placement*, one pass that assigns ready tasks to workers, `FairShares`
+//! adds the grants of that pass to these sums, and computes the shares.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,7 +31,8 @@ use crate::types::ClusterTime;
 pub(in crate::master) struct TenantSums {
     /// The sums by kind, and then by submitter.
     held: BTreeMap<String, BTreeMap<String, SubmitterSums>>,
-    /// The number of entries for each set of requirements with resources.
+    /// The number of attempts for each set of requirements that asks for resources. It tells `has_enough` whether such
+    /// a task is running.
     counts_with_resources: BTreeMap<Requirements, usize>,
 }
 
@@ -56,7 +61,7 @@ pub(in crate::master) struct Amounts {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::master) struct ShareChange {
     requirements: Requirements,
-    /// `None` if it has freed the slot.
+    /// The time at which it took the slot, or `None` if it has freed the slot.
     since: Option<ClusterTime>,
 }
 
@@ -128,7 +133,7 @@ impl<'a> FairShares<'a> {
 }
 
 impl TenantSums {
-    /// Applies the changes of a ledger to the sums.
+    /// Updates the sums with the slots that a worker's attempts have taken or freed since the last call.
     pub(in crate::master) fn follow(&mut self, ledger: &mut WorkerLedger) {
         ledger.report().for_each(|change| self.apply(change));
     }
@@ -148,6 +153,7 @@ impl TenantSums {
     }
 
     fn apply(&mut self, ShareChange { requirements, since }: ShareChange) {
+        // `change_entry` creates a missing entry, and removes one that has returned to its default value.
         change_entry(&mut self.held, &requirements.kind, |submitters| {
             change_entry(submitters, &requirements.submitter, |SubmitterSums { all, by_tenant }| {
                 all.change(&requirements.resources, since);
@@ -173,6 +179,7 @@ impl ShareUsage {
                 self.last_start = since.max(self.last_start);
             }
             None if self.held.slots > 1 => self.held.subtract(1, resources),
+            // The last attempt has ended. The time is reset, too, so that the entry is removed from its map.
             None => *self = Self::default(),
         }
     }
@@ -191,6 +198,7 @@ impl Amounts {
 }
 
 impl ShareChange {
+    /// Returns the change for an entry that is added to a ledger or removed from it. `None` if it takes no slot.
     pub(in crate::master) fn of(holding: &LedgerEntry, is_added: bool) -> Option<Self> {
         holding
             .takes_slot()

@@ -44,6 +44,7 @@ pub(crate) struct Leftover {
 impl State {
     /// Returns the time at which the results of a team are archived next, and the index of that team.
     pub(crate) fn next_team_sweep(&self, pressure: Pressure) -> Option<(ClusterTime, usize)> {
+        // `teams` has each team with results. No sweep starts while too much data is still waiting to be written.
         let mut teams = self.tasks.records.results_by_prefix().sums().peekable();
         if teams.peek().is_none() || self.catalog().is_backed_up(pressure.quota) {
             return None;
@@ -64,6 +65,7 @@ impl State {
     /// and that is about to happen.
     pub(crate) fn waits_for_team_sweep(&self, submission: Submission<'_>, pressure: Pressure) -> bool {
         let team = submission.tasks.first().and_then(|task| self.tasks.prefix_quotas.index_of(&task.kind));
+        // If the archive has stalled, because a bundle has waited too long for the disks, no sweep will help soon.
         let Some(index) = team.filter(|_| self.catalog().stalled_for(pressure.now).is_none()) else { return false };
         let usage = self.usage();
         let is_due = self.tasks.sweep_time(index, usage.at(index), pressure).is_some_and(|due| due <= pressure.now);
@@ -97,7 +99,8 @@ impl Tasks {
         self.is_half_full(pressure) || team.is_some_and(|index| self.taken_by(index) > self.prefix_quotas.at(index) / 2)
     }
 
-    /// Returns the time at which the results of this team should be archived.
+    /// Returns the time at which the results of this team should be archived: zero for immediately, and `None` if no
+    /// sweep is needed.
     fn sweep_time(&self, index: usize, team: Ceiling<'_>, pressure: Pressure) -> Option<ClusterTime> {
         let (catalog, bytes) = (&self.archive.catalog, self.records.results_by_prefix().bytes_of(index));
         let is_short_of_memory = bytes > team.quota / 8

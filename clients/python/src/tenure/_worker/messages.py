@@ -5,6 +5,9 @@ the functions of tasks. Both identify an attempt by its fencing token, ``fence``
 
 For a typical attempt, the supervisor sends :class:`Start`, and the child responds with :class:`Output` while the
 function runs, and then with one outcome: :class:`Done`, :class:`Failed` or :class:`Suspension`.
+
+To end a function early, the supervisor first sends :class:`Stop`, then :class:`Interrupt`, and finally kills the
+process. The messages come first in this file, and their encoding and :class:`Channel` at its end.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ class Setup(NamedTuple):
     #: The values for ``sys.path`` and ``sys.argv`` in the child.
     path: list[str]
     argv: list[str]
+    #: True if the child sends :class:`Memory` before each outcome.
     measures_memory: bool
     #: The number of ``async`` functions that may wait without a slot.
     async_max: int
@@ -51,9 +55,11 @@ class Start(NamedTuple):
     task: str
     attempt: str
     kind: str
+    #: The idempotency key of the task.
     once_key: str
     payload: bytes
     checkpoint: bytes | None
+    #: The way in which the previous attempt has ended, if there was one.
     previous: dict[str, Any] | None
     #: Time in seconds for which it may continue after the end of the lease: the option ``survive_outage``.
     survives: float = 0.0
@@ -62,6 +68,7 @@ class Start(NamedTuple):
     headers: dict[str, str] | None = None
     #: The task that has submitted this one.
     parent: str | None = None
+    #: The scheduled time of the run, if a schedule has submitted it.
     planned_at: str | None = None
     #: True if the task is known to run again after it is handed back.
     may_repeat: bool = False
@@ -69,15 +76,19 @@ class Start(NamedTuple):
     gpu_ids: tuple[str, ...] = ()
     #: The environment variables that tell libraries about these resources.
     env: dict[str, str] | None = None
+    #: True if the task has stored steps, which the attempt must read.
     has_steps: bool = False
     #: The beginning of the keys of its steps.
     step_key: str | None = None
     #: True if a step of its parent has submitted it.
     is_child: bool = False
+    #: True if it is the undo task of a step.
     undoes_step: bool = False
+    #: The number of times that the task has restarted itself.
     restarts: int = 0
     #: The task and the step that it undoes.
     undoes: dict[str, str] | None = None
+    #: True if the task was ever paused, so that a client may have replaced its input.
     was_paused: bool = False
 
 
@@ -105,7 +116,10 @@ class Interrupt(NamedTuple):
 
 
 class Abandon(NamedTuple):
-    """End an attempt without the blocked code of its steps, because other attempts still need the process."""
+    """End an attempt whose step has timed out, but whose code is still blocked.
+
+    The child leaves that code running. Its process is not killed, because other attempts still need it.
+    """
 
     fence: int
 
@@ -174,6 +188,8 @@ class Output(NamedTuple):
 
 
 class Progress(NamedTuple):
+    """The progress that an attempt has reported."""
+
     fence: int
     fraction: float | None
     text: str
@@ -249,7 +265,7 @@ class Suspension(NamedTuple):
     step: str
     #: The reason, if the task pauses.
     pause: str | None
-    #: The fields of the report that a node of release 0.8.0 lacks.
+    #: Further fields for the report to the node. They are separate because a node of release 0.8.0 does not know them.
     details: dict[str, Any]
 
 

@@ -156,8 +156,10 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
         envelope, arguments = _accept(task, args, kwargs)
         result = _start(task, envelope)
         try:
+            # If a step has ended the attempt, `Settling` raises that, even if the task's function has caught it.
             with Settling(current()):
                 value = _sendable(task, sent_result, _call(result, *arguments))
+                # `_accept` has made up an envelope for bare arguments. The output repeats only one that was sent.
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -173,6 +175,7 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
         result = await sync_to_async(_start)(task, envelope)
         try:
             with Settling(current()):
+                # This awaits the function, and then any steps that still run beside it.
                 returned = await state_of(current()).steps.run_async(_call(result, *arguments))
                 value = _sendable(task, sent_result, returned)
                 output = _checked_output(envelope_in(args), value)
@@ -207,6 +210,7 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
         return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, None, is_from_code=False)
     if reason := misfit(task, envelope["args"], envelope["kwargs"]):
         error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
+        # This raises `Suspended` if the task may pause. Otherwise it returns, and the attempt fails with this input.
         pause_for_input(attempt, error, is_from_code=not envelope.get("is_mistaken"))
     # Override `restart` for this attempt, so that the new arguments keep the envelope.
     vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
@@ -226,6 +230,7 @@ def _received(
 
 
 def _start(task: Any, envelope: Envelope) -> Any:
+    """Create Django's result for this attempt, and send the signal that the task has started."""
     attempt, interface, now = current(), interface_of(task), timezone.now()
     result = new_result(task, envelope)
     # Django counts the attempts by the length of `worker_ids`. The workers of earlier attempts are unknown here.
@@ -271,6 +276,8 @@ def _checked_output(envelope: Envelope | None, value: Any) -> Any:
 
 
 def _succeed(result: Any, sent: Any) -> None:
+    """Report a success to Django. ``sent`` is the return value as it was prepared for encoding."""
+    # `Exact` wraps a value whose tuples, enums and keys keep their types in the encoding.
     value = return_value(result.task, sent.value if isinstance(sent, Exact) else sent)
     update(result, status=interface_of(result.task).SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
     announce("task_finished", result)

@@ -4,6 +4,9 @@
 //! no member is granted. Later `Expire` commands cancel the members, a limited number at a time. A removal stops the
 //! job in the same way, and also frees its name. `Expire` removes the members once the job has finished.
 //!
+//! A job can stop in two ways. If it is cancelled, or abandoned by its client, all its members are cancelled. If too
+//! many members or a job that it depends on have failed, the members that are running may finish.
+//!
 //! The *members* of a job are its tasks. `Expire` is the command that the master proposes when work in the state is
 //! due, and `maintain_jobs` is its part for jobs. Codes such as J9 name rules in `docs/internals/rules.md`.
 //!
@@ -47,9 +50,13 @@ impl Tasks {
                     let reason = reason_for_members(&self.jobs.records[&id], &status);
                     self.cancel(task, &reason, step).expect("the member has not ended");
                 }
+                // The job has a new priority. Passing it on to the members uses the rest of this command's budget.
                 MaintenanceStep::Prioritize => return self.prioritize(id, left, step),
+                // The job was never closed, and its client has not returned.
                 MaintenanceStep::Abandon => self.jobs.stop(id, JobStop::Abandoned),
+                // The retention period of the finished job has ended.
                 MaintenanceStep::Expire => self.jobs.begin_removal(id),
+                // The members are removed from the last to the first, and then the job.
                 MaintenanceStep::Remove if status.counts.total() > 0 => {
                     self.discard_member((id, status.counts.total()), pressure)
                 }
@@ -62,9 +69,12 @@ impl Tasks {
     /// cancelled and has no unfinished members. A job that finishes submits its hook if it has failed, and notifies its
     /// owner and the jobs that wait for it.
     fn settle_job(&mut self, id: JobId, step: &mut Step<'_>) {
+        // Drop the dependencies that are met, and stop the job if one has failed.
         self.jobs.review_dependencies(id);
         let mut status = self.jobs.statuses[&id];
+        // Record the time of this change, from which the job's speed is measured.
         status.advance(step.time);
+
         // A job without members must not finish while it waits for other jobs. Otherwise, a third job that waits for
         // this one would start too early.
         let is_deferred =
@@ -74,6 +84,7 @@ impl Tasks {
         if !is_finished && self.jobs.records[&id].settings.max_failures.is_some_and(|most| status.failures >= most) {
             status.stop.get_or_insert(JobStop::Failures);
         }
+
         let finishes_now = is_finished && status.ended.is_none();
         if finishes_now {
             status.ended = Some(step.time);
@@ -98,6 +109,8 @@ impl Tasks {
     fn report_failure(&mut self, id: JobId, step: &mut Step<'_>) -> Option<TaskId> {
         let (job, status) = (self.jobs.records[&id].clone(), self.jobs.statuses[&id]);
         let hook = job.settings.on_failure.as_deref()?;
+        // A job that a client has cancelled has not failed. If members have died, the notice describes the first of
+        // them.
         let cause = match status.stop {
             Some(JobStop::Cancelled) if !is_on(Bug::CancelFiresJobHook) => return None,
             Some(JobStop::Abandoned) => FailureNotice { error: ABANDONED.into(), ..FailureNotice::new() },
@@ -126,7 +139,7 @@ impl Jobs {
         }
     }
 
-    /// Cancels a job, unless it has ended.
+    /// Stops a job for this reason, unless it has ended. The quota that was reserved for future members becomes free.
     pub(super) fn stop(&mut self, id: JobId, why: JobStop) {
         if self.statuses[&id].ended.is_none() {
             self.edit(id, |status| (status.stop, status.reserve) = (Some(why), 0));

@@ -106,8 +106,8 @@ pub(in crate::tasks) struct Workflows {
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
-    /// The names of the open races, which are waits for the first of several signals or steps, indexed by each of these
-    /// sources.
+    /// The open races, which are waits for the first of several signals or steps. For each of these *sources*, there is
+    /// a pair of the source's key and the name of the waiting step.
     listeners: OrdSet<(StepKey, Arc<str>)>,
     /// The names of the steps whose jobs have not ended.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
@@ -120,9 +120,11 @@ pub(in crate::tasks) struct Workflows {
     suspensions: u64,
     /// The removed tasks whose steps or queued signals have yet to be removed.
     discarded: OrdSet<TaskId>,
-    /// The data that gives work a new idempotency key after it was undone, so that a refunded charge can be made again.
-    /// It is stored for each *line*: a workflow without a parent, and the replays that share its keys. Despite the name
-    /// of the type, this is not a lineage of `lineages`, which links any finished task to its successor.
+    /// The data that gives work a new idempotency key after it was undone. Suppose that a workflow charges a card,
+    /// fails, and refunds the charge. Its replay must charge again, so it must not reuse the old key.
+    ///
+    /// The data is stored for each *line*: a workflow without a parent, and the replays that share its keys. Despite
+    /// the name of the type, it is unrelated to the module `lineages`.
     ///
     /// * `rounds` counts how often the child at each *place* was undone. A place is a hash of the parent's key and of
     ///   the child's step, number, task type and input. The count is part of the child's key (see `child_keys`).
@@ -348,6 +350,7 @@ impl Workflows {
         self.steps.insert(&key, Arc::new(step));
     }
 
+    /// Removes a step, and its entries in the indexes.
     fn remove(&mut self, key: &StepKey) {
         let Some(step) = self.steps.remove(key) else { return };
         match self.size(key.0) {
@@ -387,6 +390,7 @@ impl Workflows {
         self.standings.insert(&task, standing);
     }
 
+    /// Removes the standing of a task, so that it neither sleeps nor is paused or closing.
     fn take_standing(&mut self, task: TaskId) -> Option<SuspensionState> {
         // The `?` returns early, because even the removal of a missing key would copy nodes of the persistent map.
         self.asleep -= u64::from(self.standings.get(&task)?.is_asleep());
@@ -397,6 +401,10 @@ impl Workflows {
 
 impl Tasks {
     /// Adds a row from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
+    ///
+    /// Steps and signals are removed later than their task, so they only need a task id that was once given out
+    /// (`last_id`). Starters, inputs, undo tasks and standings need a task that still has a record, and thus a `stage`.
+    /// The indexes `undelivered` and `discarded` are rebuilt along the way.
     pub(in crate::tasks) fn restore_workflow(&mut self, item: WorkflowItem) -> bool {
         match item {
             WorkflowItem::Step(task, step) => {
@@ -455,6 +463,7 @@ impl Tasks {
         self.stage(task) == Some(TaskStage::Done)
     }
 
+    /// Adds the standing of a task from a snapshot image. Returns false unless it agrees with the task's state.
     fn restore_standing(&mut self, task: TaskId, standing: SuspensionState) -> bool {
         let is_valid = !self.workflows.has_standing(task)
             && match &standing {

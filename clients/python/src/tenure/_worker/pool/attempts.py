@@ -1,15 +1,19 @@
 """Assigns attempts to the children of a supervisor, and handles their stops and crashes.
 
-The *supervisor* is the main process of a worker. It fetches attempts from a node with a request that is called a
-*poll*, and passes them to ``Pool.place``. Each attempt is a ``Run``, whose ``owner`` reports its output and its end to
-the node. To *hand back* an attempt is to return it to the cluster without an outcome.
+The *supervisor*, the main process of a worker, fetches attempts from a node with a *poll*. It runs their functions in
+*children*, which are processes or threads. An ordinary attempt takes this path through the ``Pool``:
 
-A *child* is a process or thread of the worker that runs functions, and its ``State`` lists its attempts by fencing
-token. Its messages arrive in ``on_messages``, and its end in ``on_child_exit``. A child that is *retired* gets no more
-attempts, and an *orphan* is an attempt whose process has died and which waits to be handed back.
+1. ``place`` chooses a child, and sends it the attempt. The attempt's record, a ``Run``, is kept in the child's
+   ``State``, by fencing token.
+2. ``on_messages`` receives the child's output, and finally the outcome.
+3. ``run.end`` passes the outcome on, and the run's ``owner`` reports it to the node.
 
-The children of a task are called child tasks here. A *parent* is an attempt that waits for child tasks and lends its
-slot. If it blocks its process meanwhile, it *holds* that process.
+The rest of the file handles deviations: ``stop`` ends functions early, ``on_child_exit`` handles a child that has died,
+and ``_run_timers`` does whatever is due later. To *hand back* an attempt is to return it to the cluster without an
+outcome. To *retire* a child is to give it no more attempts, so that it ends after its last one.
+
+An attempt that waits for other tasks, a *parent*, lends its slot. If it blocks its process meanwhile, it *holds* that
+process, and the pool starts another one.
 
 If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They are all
 handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a suspect gets
@@ -80,6 +84,7 @@ class Pool:
         self.on_sources: Callable[[list[str]], None] = lambda files: None
         #: True if attempts waited at the node after the last poll. ``changed`` is then notified when a child is idle.
         self.has_prefetched = False
+        #: The size of the pool: ``children`` with ``slots`` each. They are threads unless ``has_processes`` is true.
         self._plan = plan
         self._note = note
         self._suspects = Suspects(shares_processes=plan.slots > 1)
@@ -91,7 +96,9 @@ class Pool:
         self._processes = Processes(plan, self, self._timer_wakeup)
         #: Chooses the child for an attempt that needs its own environment variables (``env``), such as for its GPUs.
         self._environments = Environments(plan, self._processes)
+        #: Takes each stop through its stages: a request, an interrupt, and a kill of the process.
         self._stops = Stops(plan, self._processes, self._retire)
+        #: The attempts whose process has died, and that wait to be handed back.
         self._orphans = Orphans(self._processes)
         #: Tracks the attempts of the last poll, which form a *round*; see :meth:`await_round`.
         self._rounds = Rounds(lock)
@@ -120,6 +127,7 @@ class Pool:
             self.stop(self.runs(), EXIT_TIME)
             self.changed.wait_for(lambda: not self._aborted, ABORT_WAIT)
             self._processes.close()
+            # No later child needs these resources, so an exit need not wait for programs that cannot be killed.
             for child in self._children:
                 child.is_last.set()
             self.changed.wait_for(lambda: not self._children)
@@ -170,6 +178,7 @@ class Pool:
     def place(self, runs: list[Run]) -> list[Run]:
         """Begin attempts. Returns those that must be handed back, because no process is ready for them."""
         unplaced = [run for run in runs if not self._assign_to_child(run)]
+        # The messages were only queued, so that each child wakes once for all of them.
         for child in self._children:
             child.send()
         if self._processes.held():
@@ -192,6 +201,7 @@ class Pool:
         if not state.is_ready and not self._may_await_process(run.start, child):
             state.expected = run.start.task
             return False
+        # Queue the attempt, after the current lease if the child does not have that yet.
         child.stage(*([] if state.lease is self._lease else [self._lease]), run.start)
         state.lease = self._lease
         state.runs[run.start.fence] = run
@@ -210,6 +220,7 @@ class Pool:
 
     def _takes_plain(self, state: State) -> bool:
         """Return true if a child accepts an attempt that needs no environment variables of its own."""
+        # `isolates` means that each process has one slot, so a busy process must not get a second attempt.
         return state.takes_plain and (not self._plan.isolates or self._processes.room(state) > 0)
 
     def _may_await_process(self, start: Start, child: Child) -> bool:
@@ -252,6 +263,7 @@ class Pool:
     def recall(self, runs: list[Run], why: str, grace: float) -> None:
         """Stop functions, and hand their attempts back when they have ended."""
         for run in runs:
+            # A function that was already stopped, or whose outcome is only held back (`withheld`), keeps that end.
             if not run.is_stopped and not run.withheld:
                 run.recalled = why
         self.stop(runs, grace, may_wait=True)
@@ -266,6 +278,7 @@ class Pool:
     # ---- children ----
 
     def on_messages(self, child: Child, messages: list[Message]) -> None:
+        """Handle the messages of a child. The calls that reach the node are made without holding ``changed``."""
         state = self._children[child]
         for message in messages:
             if isinstance(message, Output):
@@ -299,6 +312,7 @@ class Pool:
 
         ``end`` says how the process has ended, in words that complete the sentence "its process …".
         """
+        # First print the child's unfinished lines of output, and update the pool.
         self._children[child].lines.flush()
         with self.changed:
             state = self._children.pop(child)
@@ -307,6 +321,7 @@ class Pool:
             runs = list(state.runs.values())
             cannot_start = state.broken is not None or not (state.is_ready or state.is_killed)
             if cannot_start:
+                # Delay the start of the next child.
                 self._processes.pause(state.broken or f"its process {end}")
                 if state.expected is not None:
                     # A task was handed back to wait for this process, which has failed to start. It is no suspect.
@@ -320,6 +335,9 @@ class Pool:
                     self._suspects.note(run.start.task, state.is_ready)
             self._timer_wakeup.set()
             self.changed.notify_all()
+
+        # Then decide the end of each attempt. It counts as a crash only if the attempt was alone in a process that was
+        # ready, and that the worker has not killed. If the cause may lie elsewhere, the attempt is handed back.
         orphans = []
         for run in runs:
             if run.withheld:
@@ -340,6 +358,8 @@ class Pool:
             else f"the process of {len(runs)} tasks {end}"
         )
         self._hand_back_soon(orphans, why, are_suspects=state.is_ready and not state.env)
+
+        # Finally tell the operator about a failure that no attempt has reported.
         if self._is_open and state.broken is not None:
             for line in f"a process cannot start: {state.broken}".splitlines():
                 self._note(line)
@@ -392,6 +412,8 @@ class Pool:
             run.ending = unpack(message.outcome)
             self.stop([run], GRACE, may_wait=True)
         elif isinstance(message, (Waiting, Suspended)) and (run := state.runs.get(message.fence)):
+            # The attempt lends its slot, or takes it back. `state.waiting` counts the lent slots, so the attempt is
+            # subtracted before the change, and added again after it.
             state.waiting -= run.is_waiting
             if isinstance(message, Waiting):
                 run.is_parent = message.is_waiting
@@ -410,6 +432,7 @@ class Pool:
             self._aborted.clear()
 
     def _remove(self, child: Child, state: State, fence: int) -> Run | None:
+        """Forget an attempt whose function has ended or was given up, and return it. The caller holds ``changed``."""
         run = state.runs.pop(fence, None)
         if run is not None:
             state.waiting -= run.is_waiting
@@ -437,21 +460,26 @@ class Pool:
     # ---- time ----
 
     def _run_timers(self) -> None:
+        """Do the work that becomes due with time, until the pool has closed. This runs in its own thread."""
         while True:
             self._timer_wakeup.clear()
             with self.changed:
                 if self._processes.is_closed and not self._children:
                     return
+                # Advance the stops. A function in a thread cannot be killed, so its attempt is abandoned instead.
                 abandoned = self._stops.enforce()
                 for run, child in abandoned:
                     self._remove(child, self._children[child], run.start.fence)
                 if self._stops.lend_slots():
                     self.changed.notify_all()
+                # End the children whose time has passed, and start those that are missing.
                 self._processes.tick()
                 orphans = self._orphans.take_due(self._lease.is_draining)
                 is_slow = self._processes.find_slow_starts()
                 is_exiting = any(state.exit_at is not None for state in self._children.values())
                 has_timers = bool(self._stops or self._orphans) or is_exiting
+
+            # Report the results without holding the lock.
             if is_slow:
                 self._note(f"a process is still importing its modules or calling its hooks after {SLOW_START:g} s")
             for run, why in orphans:
