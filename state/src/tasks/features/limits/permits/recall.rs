@@ -191,7 +191,7 @@ impl Permits {
         let is_overtaken =
             last_admitted.is_some_and(|last| first_waiting().is_some_and(|next| next.priority < last.priority));
         set_membership(&mut self.recalls.overtaken, name, is_overtaken);
-        // The same change may decide whether this limit's admitted tasks go on standby if they find no worker.
+        // The same change may decide whether this limit's admitted tasks are put on standby if they find no worker.
         self.review_contest(name);
     }
 
