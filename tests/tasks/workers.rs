@@ -88,6 +88,14 @@ fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
     assert!(std::fs::read_to_string(notes).expect("it is text").contains("a checkpoint is not stored"));
 }
 
+/// Serves a fake node on a free port, and returns its address.
+async fn serve(node: Router) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    tokio::spawn(axum::serve(listener, node).into_future());
+    address
+}
+
 /// The reports that a node has got, each with its verb.
 type Reports = Arc<Mutex<Vec<(String, Value)>>>;
 
@@ -128,9 +136,7 @@ fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_at
         .route("/v1/workers/w/{verb}", post(refuse_reports))
         .with_state(reports.clone());
     runtime().block_on(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        tokio::spawn(axum::serve(listener, node).into_future());
+        let address = serve(node).await;
         let args = ["--node", &address, "worker", "exec", "pay", "--", "sh", "-c", "echo paid >> runs"];
         let mut worker = command(&args, folder.path());
         let _worker = Running(worker.current_dir(&folder).stderr(Stdio::null()).spawn().expect("the binary is there"));
@@ -162,9 +168,7 @@ fn an_attempt_whose_result_reaches_no_master_is_handed_back_and_does_not_fail() 
         .route("/v1/workers/w/{verb}", post(refuse_reports))
         .with_state(reports.clone());
     runtime().block_on(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        tokio::spawn(axum::serve(listener, node).into_future());
+        let address = serve(node).await;
         let mut worker = command(&["--node", &address, "worker", "exec", "pay", "--", "true"], folder.path());
         let _worker = Running(worker.stderr(Stdio::null()).spawn().expect("the binary is there"));
         tokio::time::timeout(TIMEOUT, released.recv()).await.expect("the worker hands the attempt back");
@@ -186,9 +190,7 @@ fn a_worker_whose_polls_fail_says_so_and_hands_its_tasks_back() {
         .route("/v1/workers/w/heartbeat", post(async || Json(json!({ "schema": "tenure/v1" }))));
     let notes = folder.path().join("notes");
     runtime().block_on(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        tokio::spawn(axum::serve(listener, node).into_future());
+        let address = serve(node).await;
         let mut worker = command(&["--node", &address, "worker", "exec", "pay", "--", "true"], folder.path());
         let _worker = Running(worker.stderr(File::create(&notes).unwrap()).spawn().expect("the binary is there"));
         tokio::time::timeout(TIMEOUT, left.recv()).await.expect("the worker hands its tasks back by leaving");
