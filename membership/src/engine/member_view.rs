@@ -14,8 +14,13 @@
 //! A member is *active* if it is alive or suspected, and *absent* otherwise. The other facts that gossip carries are in
 //! `broadcasts`: tags, leave messages and the current master.
 //!
-//! What foca calls a member's `incarnation` is its refutation counter, which this crate calls `generation`. Our own
-//! incarnation is the number of a node's process.
+//! Three things change in the life of a member, from the rarest to the most frequent:
+//!
+//! * Its *incarnation* grows when the node restarts.
+//! * Its `Identity`, by which foca knows it, consists of the node, the incarnation, the addresses and a counter. A
+//!   process that was wrongly declared down *renews* its identity: it increments that counter and joins again.
+//! * Its `generation` grows when it refutes a suspicion. Note that foca calls this number the "incarnation", as in
+//!   `row.incarnation()` and `header.src_incarnation`.
 //!
 //! # Invariants
 //!
@@ -114,17 +119,19 @@ impl Engine {
         is_urgent
     }
 
-    /// Records that a member was heard, and the round-trip time if it answered the latest probe.
+    /// Handles the header of a received packet. Records that its sender was heard, and the round-trip time if the
+    /// packet responds to the latest probe.
     pub(super) fn on_heard(&mut self, now: Nanos, header: &Header<Identity>) {
         self.mark_heard(now, &header.src);
+        // `is_present` is true if an active member has exactly this identity.
         if matches!(header.message, FocaMessage::Ack(_)) && self.is_present(&header.src) {
             // `accused` has the suspected members that have missed a probe of this node.
             self.accused.remove(&header.src.node);
         }
-        let Some((pinged, number, at)) = self.ping else { return };
-        if header.message == FocaMessage::Ack(number) && header.src == pinged {
+        let Some((pinged, probe_number, sent_at)) = self.ping else { return };
+        if header.message == FocaMessage::Ack(probe_number) && header.src == pinged {
             self.ping = None;
-            self.peers.set_rtt(pinged.node, now.since(at));
+            self.peers.set_rtt(pinged.node, now.since(sent_at));
             // If probes have lately succeeded only through a voter (a relay), a firewall may separate this node from
             // the other workers. A direct response from a member that is no relay disproves that.
             if self.relayed_probes > 0 && !self.relays().contains(&pinged) {
@@ -135,7 +142,7 @@ impl Engine {
 
     /// Records the latest probe, and the refutation counter, which foca shows only in the packets that it sends.
     pub(super) fn on_sent(&mut self, now: Nanos, header: &Header<Identity>) {
-        // The counter has grown, so this node had to refute a suspicion.
+        // The counter has grown, so this node had to refute a suspicion. That is a sign that it is slow itself.
         if header.src_incarnation > self.generation {
             self.note_slowness(now);
         }
@@ -203,6 +210,8 @@ impl Engine {
             return None;
         }
         let old = old.cloned();
+
+        // Build the member's new record. `intern` puts the identity into an `Arc`, and reuses an equal one if it can.
         let tags = self.broadcasts.lock().tags(id.node, id.incarnation).unwrap_or_else(|| self.no_tags.clone());
         let mut peer = MemberRecord::new(intern(self.interner.as_deref(), id, id), generation, state, tags, now);
         if let Some(old) = old.as_ref().filter(|old| old.id.incarnation == id.incarnation) {
@@ -216,6 +225,8 @@ impl Engine {
             }
             peer.since = if old.state == state { old.since } else { now };
         }
+
+        // Store the record, and derive the event from the old and the new state.
         let member = peer.member();
         self.store(peer);
         self.track(id, state.is_active(), old.as_ref());
@@ -225,6 +236,7 @@ impl Engine {
         }
     }
 
+    /// Writes a record to `peers`, together with the version of the member's tags that gossip has brought.
     fn store(&mut self, peer: MemberRecord) {
         let version = self.broadcasts.lock().tags_version(peer.id.node, peer.id.incarnation);
         self.peers.insert(peer, version);
@@ -232,23 +244,29 @@ impl Engine {
 
     /// Updates the collections beside `peers` after a member has changed.
     fn track(&mut self, id: Identity, is_active: bool, old: Option<&MemberRecord>) {
-        // `accused` has the suspects that have missed a probe of this node, `unlisted` the nodes whose tags have
-        // arrived before they were listed, and `doubted` the active members that another node has reported as down.
+        // Clear the notes that the change makes obsolete: that the member has missed a probe of this node (`accused`),
+        // and that its tags have arrived before it was listed (`unlisted`).
         self.accused.remove(&id.node);
         self.unlisted.remove(&id.node);
+        // Another node's report that the member is down (`doubted`) concerns only an active member's present identity.
         if !is_active || old.is_some_and(|old| *old.id != id) {
             self.doubted.remove(&id.node);
         }
+
+        // Remember which member is at each seed, an address through which this node joins the cluster.
         if is_active && self.seeds.contains(&id.addr) {
             self.seed_members.insert(id.addr, id.node);
         }
+
         if !is_active {
             self.neighbours.retain(|node| *node != id.node);
         } else if !old.is_some_and(MemberRecord::is_active) {
             // The member has become active, so it gets the same random chance to be a neighbour as all others.
             self.draw_neighbour(id.node);
         }
-        // A listed member needs no tombstone. If an operator has removed it, it is forgotten now that it is absent.
+
+        // A tombstone stands in for a forgotten member, so a listed one needs none. If an operator has removed the
+        // member and it is absent, queue it in `removals`, so that the engine forgets it.
         let mut broadcasts = self.broadcasts.lock();
         broadcasts.tombstones.remove(id.node);
         if !is_active && broadcasts.is_removed(&id) {
@@ -283,7 +301,7 @@ impl Engine {
         }
     }
 
-    /// Asks a few members for tags that gossip should have brought by now.
+    /// Asks a few neighbours for tags that gossip should have brought by now. Version 0 means that none have arrived.
     fn ask_for_tags(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let missing: Vec<(NodeId, SocketAddr)> = self
             .neighbour_peers()

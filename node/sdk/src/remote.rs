@@ -122,6 +122,7 @@ impl Client {
             .await
             .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "cannot resolve the host names of the nodes")))
             .map_err(StartError::new)?;
+        // Only test clusters have a `hub`, a network that replaces TCP.
         let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure, hub: None };
         let remote = Arc::new(Remote::connect(settings).await.map_err(start::node_runtime)?);
         // The process watch tells the nodes on this machine which sessions this process owns, so that they can end them
@@ -131,6 +132,7 @@ impl Client {
             let remote = weak_remote.upgrade()?;
             let (cluster, nodes) = (remote.cluster(), remote.peers().into_iter().map(|(node, _)| node));
             let peers = nodes.filter(|node| cluster.is_some() && remote.cluster_of(*node) == cluster).collect();
+            // `own` would be the session of a node in this process.
             Some(Look { cluster, peers, own: None })
         });
         Ok(Self::new(Arc::new(RemoteBackend { remote, watch_client }), profile))
@@ -149,9 +151,12 @@ impl Backend for RemoteBackend {
         async move { self.convert_error(self.remote.client().call(work, timeout).await) }.boxed()
     }
 
+    /// Opens a session, which the state machine then keeps renewing.
     fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
         async move {
+            // The call itself can fail, and so can the opening: `client::kept` turns a refusal into an error.
             let kept = client::kept(self.convert_error(self.remote.client().keep(opening, timeout).await)?)?;
+            // Ask the nodes on this machine to end the session as soon as this process dies.
             self.watch_client.name(kept.id, kept.validity.clone());
             Ok(kept)
         }
@@ -162,18 +167,22 @@ impl Backend for RemoteBackend {
         self.remote.client().end(session);
     }
 
+    /// Returns `None`, because this client does not run in the process of a node.
     fn host(&self) -> Option<protocol::state::Host> {
         None
     }
 
+    /// Asks the node `holder` about the outputs of commands that it stores as files.
     fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
         self.remote.ask_stored(holder, question).boxed()
     }
 
+    /// Returns the router for messages to sharded actors.
     fn router(&self) -> Option<actors::router::Router> {
         Some(self.remote.router())
     }
 
+    /// Returns the number of calls in progress.
     fn calls(&self) -> usize {
         self.remote.client().calls()
     }

@@ -40,6 +40,7 @@ pub(super) struct CheckedUploads(Mutex<HashMap<UploadHash, FileId>>);
 
 /// Opens an upload for a command, and fetches it first if this node lacks it. Dropping the future stops no transfer.
 pub(crate) async fn open_upload(files: Weak<Files>, hash: UploadHash) -> Result<File, TaskError> {
+    // `delegate` runs the work as a task on the runtime of `Files`, and returns `None` if the node has stopped.
     let opened = delegate(files, move |files| async move { Box::pin(files.open_upload(hash)).await });
     opened.await.unwrap_or_else(|| Err(TaskError::retry(STOPPED)))
 }
@@ -73,6 +74,7 @@ impl Files {
         progress.is_copying = if is_already_here {
             !self.wait_until(COPY_WAIT, |machine| !machine.is_transferring(file.id)).await
         } else {
+            // The state machine responds to `Written` once the file has a second copy, or none could be made.
             let copy = self.call(|call| Input::Written { call, files: vec![file], failed_log: None });
             timeout(COPY_WAIT, copy).await.is_err()
         };
@@ -117,6 +119,7 @@ impl Files {
             return Ok(opened);
         }
         let unreadable = |error| TaskError::retry(format!("cannot read the files of the command: {error}"));
+        // `verify` is true if this disk has the file with the right hash.
         if !self.verify(file).await.map_err(unreadable)? {
             self.fetch(file, began).await?;
         }
@@ -153,13 +156,16 @@ impl Files {
         self.delete_if_damaged(file.id).await.map_err(write_error)?;
         let (me, mut offset, mut last_progress) = (self.peers.me, 0, began);
         loop {
-            // `read_elsewhere` asks the other locations for the next part. Its last argument says that this disk lacks
-            // the file. If no part is stored, the match yields the attempt's error, and the time without progress after
-            // which that error is returned. The error `postponed` declines the attempt.
+            // Ask the other locations for the next part. `None` names no particular node, and `Ok(None)` says that this
+            // disk lacks the file. A part that is stored continues the loop or ends the fetch.
+            //
+            // Only an obstacle that may pass gets beyond the match. `obstacle` is the error that the attempt gets if
+            // there is no progress for `stall_max`.
             let (obstacle, stall_max) = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
                 Ok(Some(part)) if !part.is_empty() => {
                     let end = offset + part.len() as u64;
                     match self.on_disk(move |disk| disk.cache(me, file, offset, &part)).await {
+                        // This was the last part.
                         Ok(true) => return Ok(()),
                         Ok(false) => {
                             (offset, last_progress) = (end, Instant::now());
@@ -169,7 +175,9 @@ impl Files {
                         Err(error) => return Err(write_error(error)),
                     }
                 }
+                // No location has the file.
                 Ok(_) => return Err(TaskError::retry(message(LOST))),
+                // A location cannot be asked. The error `postponed` declines the attempt, which uses no retry.
                 Err(why) => {
                     // A new attempt would start from the first byte, so a fetch that has advanced waits longer.
                     let gives_up_early = offset == 0 && StoredAnswer::is_store_outage(&why);

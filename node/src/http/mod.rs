@@ -76,16 +76,23 @@ pub(crate) struct HttpState {
 /// The part of the state that all listeners of a node share.
 pub(crate) struct SharedHttpState {
     node: Arc<dyn NodeAccess>,
+    /// Used to refuse a submission whose task type no worker runs.
     kinds: Arc<kinds::KnownKinds>,
+    /// The hashes of recent task inputs, which reveal an idempotency key that is reused with another input.
     payloads: Arc<payloads::PayloadHashes>,
     /// Cancelled when the node stops, to end long waits.
     stopping: CancellationToken,
+    /// Limits the number of *streams*, the responses that stay open to deliver server-sent events.
     streams: streams::Streams,
+    /// Ends streams and long polls when this node is cut off, so that their clients can turn to another node.
     outages: outages::Outages,
+    /// One reader for each watched lock or other primitive, which all streams about that primitive share.
     right_readers: right_watch::Readers,
     /// The masters that this node has seen.
     masters: Arc<masters::MasterHistory>,
+    /// The cluster's activity in the last hour, for charts.
     history: history::MetricsHistory,
+    /// The times at which this node reached revisions. They show how long a claim for a lock has waited.
     revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
 }
 
@@ -148,13 +155,17 @@ impl HttpServer {
         let stopping = CancellationToken::new();
         let is_private = address.ip().is_loopback() || protection.https.is_some();
         let state = HttpState::new(node, limits.streams, stopping.clone(), is_private);
+
+        // Serve the TCP listener. `admission` says whether requests need a token.
         let Protection { https, admission, is_guarded } = protection;
         let app = router(state.clone(), admission, is_guarded);
         let tcp = listening::serve(settings.listener, https, app, limits, stopping.clone());
-        // Three background loops run beside the listeners.
+
+        // Three background loops run beside the listeners. They keep the fields of the same names up to date.
         let masters = masters::watch(state.clone());
         let history = stopping.clone().run_until_cancelled_owned(history::record(state.clone()));
         let outages = stopping.clone().run_until_cancelled_owned(outages::detect(state.clone()));
+
         // The optional Unix socket serves the same routes, and needs no token.
         let unix = socket.map(|socket| {
             let state = HttpState { is_private: true, ..state };
@@ -199,6 +210,7 @@ fn router(state: HttpState, admission: ClientAdmission, is_guarded: bool) -> App
     ] {
         add(&mut routes);
     }
+    // The entrance is the middleware: the steps that every request passes before and after its handler.
     let entrance = Arc::new(Entrance { router: routes.finish(), state, admission, is_guarded });
     App::new(move |request| entrance.clone().pass(Box::new(request)))
 }

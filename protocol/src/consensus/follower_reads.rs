@@ -18,8 +18,8 @@
 //!   on this node.
 //! * The leader confirms a request in the same way as its own reads (F24 in `docs/internals/rules.md`).
 //! * The number of waiting reads is bounded. A request is given up after one election timeout, or when the leader
-//!   changes. A confirmed read is given up one election timeout later, if the log entries have not arrived. Such a read
-//!   is certainly not done.
+//!   changes. A confirmed read is given up one election timeout later, if the log entries have not arrived. A read
+//!   that was given up is never answered afterwards.
 
 use std::collections::VecDeque;
 
@@ -89,6 +89,7 @@ impl FollowerReads {
 impl Consensus {
     /// Handles a read on a node that does not lead.
     pub(super) fn on_read_elsewhere(&mut self, context: u64, mode: ReadMode, effects: &mut Vec<Effect>) {
+        // `is_member` is true if this node is a voter or a learner.
         let follows = self.role == Role::Follower && self.leader.is_some() && self.is_member();
         let why = match follows {
             false => Drop::NotLeader,
@@ -109,7 +110,7 @@ impl Consensus {
         else {
             return;
         };
-        // Random, so that no earlier process of this node has used the same number.
+        // Draw a random number, so that a late response to an earlier process of this node does not match the request.
         let number = self.draw(u64::MAX);
         let may_lease = self.follower_reads.waiting.iter().all(|(_, mode)| *mode == ReadMode::Lease);
         let reads = self.follower_reads.waiting.drain(..).map(|(context, _)| context).collect();
@@ -171,11 +172,14 @@ impl Consensus {
         may_lease: bool,
         effects: &mut Vec<Effect>,
     ) {
+        // `hard` is Raft's hard state, the epoch and the vote. A later epoch makes this node a follower that does not
+        // know its leader yet.
         if epoch > self.hard.epoch {
             self.follow(epoch, None, effects);
         }
         let mode = if may_lease { ReadMode::Lease } else { ReadMode::Quorum };
         match self.role {
+            // The leader responds through `answer_read_index`, once its lease or a quorum has confirmed that it leads.
             Role::Leader => self.queue_read(Asker::Node(from, number), mode, effects),
             _ => self.answer_read_index(from, number, None, effects),
         }

@@ -115,16 +115,19 @@ impl Mastership {
     /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         if let Some(master) = &mut self.master {
+            // A long gap since the previous step tells the master that this process was frozen.
             master.note_step(now);
         }
         self.on_input(now, input, effects);
         if let Some(master) = &mut self.master {
+            // Turn the facts that the input has recorded into one proposal, and send the messages that are due.
             master.decide(now, effects);
         }
     }
 
     fn on_input(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         match input {
+            // This node has become master. `view` is its copy of the state.
             Input::Begin(view) => self.on_begin(now, *view, effects),
             Input::End { epoch } => self.on_end(epoch, effects),
             // Leadership is being transferred. The replica waits for the confirmation that the master has stopped.
@@ -155,6 +158,7 @@ impl Mastership {
                     master.outside_at(node).into_iter().for_each(|worker| master.on_writable(worker, effects));
                 }
             }
+            // A message from the worker of a node. With `Outside`, a node relays one for an external worker.
             Input::Message { from, incarnation, message } => {
                 if self.is_linked(from, incarnation)
                     && let Some(master) = &mut self.master
@@ -169,22 +173,27 @@ impl Mastership {
                     master.on_outside(now, from, message, effects);
                 }
             }
+            // Results of attempts that have arrived together. Handled in one step, they share one log entry.
             Input::Results(results) => results.into_iter().for_each(|result| self.on_input(now, result, effects)),
+            // The next four inputs come from this node's replica. First, the changes that log entries have made.
             Input::Applied { epoch, time, waiting, changes } => {
                 if let Some(master) = self.master_in(epoch) {
                     master.on_applied(now, time, *waiting, changes, effects);
                 }
             }
+            // The response to the master's request to renew the sessions of workers.
             Input::Renewed { epoch, leases } => {
                 if let Some(master) = self.master_in(epoch) {
                     leases.into_iter().for_each(|(renewal, lease)| master.on_renewed(now, renewal, lease, effects));
                 }
             }
+            // These tasks are about to enter the log, and the master may grant them in the same entry.
             Input::Submitting { epoch, tasks } => {
                 if let Some(master) = self.master_in(epoch) {
                     master.on_submitting(now, tasks, effects);
                 }
             }
+            // Proposals of the master were dropped, so it has to decide again.
             Input::Dropped { epoch } => {
                 if let Some(master) = self.master_in(epoch) {
                     master.on_dropped(now);

@@ -57,11 +57,11 @@ pub(in crate::master) struct Amounts {
     resources: Resources,
 }
 
-/// An entry of a ledger that has taken its slot, or has freed it.
+/// A change of the sums: one attempt has taken its slot and resources, or has freed them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::master) struct ShareChange {
     requirements: Requirements,
-    /// The time at which it took the slot, or `None` if it has freed the slot.
+    /// The direction of the change. `Some` adds an attempt that started at this time, and `None` subtracts an attempt.
     since: Option<ClusterTime>,
 }
 
@@ -93,6 +93,9 @@ impl<'a> FairShares<'a> {
     /// Returns true if tasks with `requirements` have their fair share already: some are running, and one more would
     /// give their submitter a larger share than the submitter of `rival`. If both have the same submitter, it compares
     /// their tenants.
+    ///
+    /// The master asks this before it reserves resources for a waiting task that the task `rival` is about to overtake.
+    /// A task whose owner already has its fair share gets no reservation.
     pub(in crate::master) fn has_enough(&self, requirements: &Requirements, rival: &Requirements) -> bool {
         let level = if requirements.submitter == rival.submitter { ShareLevel::Tenant } else { ShareLevel::Submitter };
         let share_after_start = |requirements: &Requirements| {
@@ -101,10 +104,9 @@ impl<'a> FairShares<'a> {
             self.fraction(&held, requirements)
         };
         let is_running = self.sums().any(|sums| sums.counts_with_resources.contains_key(requirements));
-        (is_running
-            && self.share_of(level, requirements) > 0
-            && share_after_start(requirements) > share_after_start(rival))
-            || is_on(Bug::YieldsToAllTenants)
+        // The share of running tasks is zero if it has lapsed (see `SHARE_LAPSES`).
+        let has_share = is_running && self.share_of(level, requirements) > 0;
+        (has_share && share_after_start(requirements) > share_after_start(rival)) || is_on(Bug::YieldsToAllTenants)
     }
 
     /// Returns the amounts that the submitter or the tenant holds for this kind, or nothing if it has started no
@@ -141,6 +143,7 @@ impl TenantSums {
     /// Subtracts the ledger of a worker that was removed.
     pub(in crate::master) fn forget(&mut self, mut ledger: WorkerLedger) {
         self.follow(&mut ledger);
+        // The sums now contain exactly the ledger's present entries, so subtract each of them.
         ledger.iter().filter_map(|holding| ShareChange::of(holding, false)).for_each(|change| self.apply(change));
     }
 
@@ -160,6 +163,7 @@ impl TenantSums {
                 change_entry(by_tenant, &requirements.tenant, |usage| usage.change(&requirements.resources, since));
             });
         });
+        // Count the attempt up or down, and remove a count that would reach zero.
         if !requirements.resources.is_empty() {
             match (self.counts_with_resources.entry(requirements), since) {
                 (Entry::Occupied(count), None) if *count.get() == 1 => _ = count.remove(),

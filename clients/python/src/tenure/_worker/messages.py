@@ -6,6 +6,9 @@ the functions of tasks. Both identify an attempt by its fencing token, ``fence``
 For a typical attempt, the supervisor sends :class:`Start`, and the child responds with :class:`Output` while the
 function runs, and then with one outcome: :class:`Done`, :class:`Failed` or :class:`Suspension`.
 
+The *lease* is the time for which the worker may keep working without a response from the cluster. A *hook* here is a
+function that the application has registered with the worker, for example to run when a process starts.
+
 To end a function early, the supervisor first sends :class:`Stop`, then :class:`Interrupt`, and finally kills the
 process. The messages come first in this file, and their encoding and :class:`Channel` at its end.
 """
@@ -23,7 +26,7 @@ from typing import Any, NamedTuple, Union
 
 
 class Setup(NamedTuple):
-    """The first message to a process."""
+    """The first message to a child process. It says which code to load and how to run it."""
 
     #: Names of modules, or paths of their files.
     modules: list[str]
@@ -36,15 +39,15 @@ class Setup(NamedTuple):
     measures_memory: bool
     #: The number of ``async`` functions that may wait without a slot.
     async_max: int
-    #: True if it also runs the tasks of the modules that ``modules`` import.
+    #: True if the child also runs the tasks that are defined in other modules, which ``modules`` import.
     takes_all: bool
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
-    #: The number that its descendants inherit, and by which they are found (see ``_processes/marks.py``), if any.
+    #: A number that all programs started by the child inherit, so that they can be found (``_processes/marks.py``).
     mark: int | None = None
     #: The number of processes of the worker.
     children: int = 1
-    #: True if it compares the declared schedules with those of the cluster.
+    #: True if the child compares the declared schedules with those of the cluster.
     checks_schedules: bool = False
 
 
@@ -61,7 +64,7 @@ class Start(NamedTuple):
     checkpoint: bytes | None
     #: The way in which the previous attempt has ended, if there was one.
     previous: dict[str, Any] | None
-    #: Time in seconds for which it may continue after the end of the lease: the option ``survive_outage``.
+    #: Time in seconds for which the attempt may continue after the end of the lease: the option ``survive_outage``.
     survives: float = 0.0
     #: Its time limit in seconds, or zero.
     timeout: float = 0.0
@@ -70,7 +73,7 @@ class Start(NamedTuple):
     parent: str | None = None
     #: The scheduled time of the run, if a schedule has submitted it.
     planned_at: str | None = None
-    #: True if the task is known to run again after it is handed back.
+    #: True if the task is known to run again if the worker gives this attempt back to the cluster.
     may_repeat: bool = False
     resources: dict[str, int] | None = None
     gpu_ids: tuple[str, ...] = ()
@@ -78,7 +81,7 @@ class Start(NamedTuple):
     env: dict[str, str] | None = None
     #: True if the task has stored steps, which the attempt must read.
     has_steps: bool = False
-    #: The beginning of the keys of its steps.
+    #: The common prefix of the idempotency keys that the task's steps send to other systems.
     step_key: str | None = None
     #: True if a step of its parent has submitted it.
     is_child: bool = False
@@ -86,7 +89,7 @@ class Start(NamedTuple):
     undoes_step: bool = False
     #: The number of times that the task has restarted itself.
     restarts: int = 0
-    #: The task and the step that it undoes.
+    #: For an undo task, the task and the step whose effect it reverses.
     undoes: dict[str, str] | None = None
     #: True if the task was ever paused, so that a client may have replaced its input.
     was_paused: bool = False
@@ -110,7 +113,7 @@ class Stop(NamedTuple):
 
 
 class Interrupt(NamedTuple):
-    """Raise ``Stopped`` in a function."""
+    """Raise the exception ``Stopped`` in a function that has not reacted to :class:`Stop`."""
 
     fence: int
 
@@ -125,7 +128,7 @@ class Abandon(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """Ask which functions are still able to run."""
+    """Ask which functions are still able to run. The child responds with :class:`Alive`."""
 
 
 class Answer(NamedTuple):
@@ -138,10 +141,14 @@ class Answer(NamedTuple):
 
 
 class Aborted(NamedTuple):
-    """Call the hooks for a task that has ended permanently because of a stop, a crash or a refused result."""
+    """Call the application's *abort hooks* for a task.
 
-    #: The fields of its last :class:`Start`, since a message has only plain data.
+    They run when a task has ended permanently because of a stop, a crash or a refused result.
+    """
+
+    #: The task's last :class:`Start` as a plain tuple, since a message has only plain data.
     start: tuple[Any, ...]
+    #: The task's final state, and the reason for it.
     state: str
     message: str
 
@@ -154,14 +161,14 @@ class Exit(NamedTuple):
 
 
 class Ready(NamedTuple):
-    """The child has called its hooks, and runs these kinds."""
+    """The child has called the application's start hooks, and can run these task types."""
 
     kinds: list[str]
-    #: Its variables that begin with ``TENURE_``. A module may have set them.
+    #: The child's environment variables that begin with ``TENURE_``. A module may have set them.
     settings: dict[str, str]
     #: The options of the kinds that have any, for tasks that are submitted by name.
     defaults: dict[str, dict[str, Any]]
-    #: Lines about its tasks, which the worker prints once.
+    #: Warnings about the application, which the worker prints once.
     notes: list[str]
     has_abort_hooks: bool = False
 
@@ -173,7 +180,7 @@ class Broken(NamedTuple):
 
 
 class Sources(NamedTuple):
-    """The child has imported these further files of the application."""
+    """The child has imported these source files of the application since its last such message."""
 
     files: list[str]
 
@@ -183,7 +190,7 @@ class Output(NamedTuple):
 
     fence: int
     data: bytes
-    #: The file descriptor of the supervisor that shows it, too.
+    #: The file descriptor, such as 1 for stdout, to which the supervisor also writes the output, if any.
     stream: int | None
 
 
@@ -270,7 +277,7 @@ class Suspension(NamedTuple):
 
 
 class Overdue(NamedTuple):
-    """A function or its work is still running, although a step has ended its attempt."""
+    """A step has ended the attempt, but the function's code is still running, so the supervisor has to stop it."""
 
     fence: int
     #: The outcome that counts once the function is stopped, in the form of :func:`pack`.

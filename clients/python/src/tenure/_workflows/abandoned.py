@@ -5,11 +5,16 @@ The wait stays open in the cluster, and would take a signal that a later wait ex
 before any new work, and before it sleeps, restarts or returns. A signal that the wait has taken returns to its place in
 the queue. If the function reaches the wait after all, the wait begins again and takes the same signal.
 
-A wait is abandoned in one of two ways. This attempt has *cancelled* it, or it is *unreceived* and this attempt has not
-reached it. An unreceived wait is one of an earlier attempt that is still open, or whose signal no code has seen.
+A wait is abandoned in one of two ways:
 
-``operations.names`` has the names of the steps that this attempt has reached. ``records`` has the stored steps as the
-attempt knows them, and ``store`` sends requests about them to the cluster.
+* This attempt has reached the wait, and the function has then *cancelled* it. ``_cancelled`` lists these waits.
+* An earlier attempt began the wait, and this attempt has not reached it. That matters only if the wait is *unreceived*:
+  it is still open, or it has taken a signal that no attempt can have seen yet. ``records.unreceived`` lists such waits.
+
+``noting`` and ``note_cancelled`` collect the cancelled waits, and ``withdraw`` withdraws both kinds.
+
+A wait is a step, and its *record* is that step as the cluster has stored it. ``records`` is the attempt's copy of all
+records, and ``store`` sends requests about them. ``operations.names`` has the steps that this attempt has reached.
 """
 
 from __future__ import annotations
@@ -38,9 +43,9 @@ class AbandonedWaits:
         self._lock = threading.Lock()
 
     def __bool__(self) -> bool:
-        # The lock is held while a withdrawal is in flight. That counts, so that a wait which begins again does not
-        # overtake its own withdrawal.
-        return bool(self._cancelled or self._records.unreceived - self._operations.names or self._lock.locked())
+        # A withdrawal in flight, during which the lock is held, counts too. Otherwise the function could begin the same
+        # wait again, and that request could reach the cluster before the withdrawal.
+        return bool(self._cancelled or self._unreached_waits() or self._lock.locked())
 
     @property
     def has_cancelled(self) -> bool:
@@ -58,10 +63,11 @@ class AbandonedWaits:
     def note_cancelled(self, name: str) -> None:
         """Record the wait with this name as cancelled, if it has begun and the cluster can take it back."""
         record = self._records.get(name)
-        # Since cluster version 11, the record says whether the wait can be withdrawn. In version 10, which is
-        # recognised by the numbers that it gives to the ends of steps, this client can imitate a withdrawal
-        # (`cluster.py`). It does so only for a wait that lists its sources, such as signals and timers, in the field
-        # `of`. Older clusters allow no withdrawal.
+        # Whether a wait can be withdrawn depends on the cluster version:
+        # * Since version 11, the record says so in `can_withdraw`.
+        # * Version 10 has no such request, but `cluster.py` imitates it for a wait whose record lists, in the field
+        #   `of`, the events that can end it. `has_end_numbers` shows that the cluster has reached that version.
+        # * Older clusters allow no withdrawal.
         if record and (record.get("can_withdraw") or (record.get("of") and self._records.has_end_numbers)):
             self._cancelled.append(name)
 
@@ -70,7 +76,7 @@ class AbandonedWaits:
         # First the waits that this attempt has cancelled, and then the unreceived waits that it has not reached.
         self.withdraw_cancelled()
         with self._lock:
-            for name in sorted(self._records.unreceived - self._operations.names):
+            for name in sorted(self._unreached_waits()):
                 self._withdraw(name, is_cancelled=False)
 
     def withdraw_cancelled(self) -> None:
@@ -85,10 +91,17 @@ class AbandonedWaits:
                     self._withdraw(self._cancelled[0], is_cancelled=True)
                 del self._cancelled[0]
 
-    def _was_received(self, name: str) -> bool:
-        """Return true if earlier code has used the signal of a wait that only the new code cancels.
+    def _unreached_waits(self) -> frozenset[str]:
+        """Return the unreceived waits of earlier attempts that this attempt has not reached."""
+        return self._records.unreceived - self._operations.names
 
-        The evidence is a stored step that began after the end of the wait, and that this attempt has not reached.
+    def _was_received(self, name: str) -> bool:
+        """Return true if an earlier attempt has used the signal of this cancelled wait, so that it must not be freed.
+
+        Suppose that an attempt received the signal ``item``, and then ran the step ``ship``. After a deployment, the
+        new code cancels that wait and never comes to ``ship``. Withdrawing the wait would deliver the item twice.
+
+        The evidence is a step like ``ship``: it began after the end of the wait, and this attempt has left it out.
         """
         record = self._records.get(name)
         if record is None or not has_ended(record) or name in self._records.unreceived:

@@ -6,7 +6,10 @@ pass before it encodes a value, to find out what the receiver could not restore.
 
 A pass is one call of ``Shape.restore``, which collects its findings in ``Notes``. A *part* is the value or anything
 nested in it. A *misfit* is a part of the wrong type, and a *loss* is a part whose type the receiver cannot restore.
-``PLAIN`` has the classes of JSON's scalars, such as ``str`` and ``int``.
+For example, with the annotation ``list[int]``, the string in ``[1, "two"]`` is a misfit.
+
+The *members* of a union are its alternatives, such as ``str`` and ``date`` in ``str | date``. ``PLAIN`` has the classes
+of JSON's scalars, such as ``str`` and ``int``.
 """
 
 from __future__ import annotations
@@ -26,8 +29,9 @@ class Notes:
     #: A description of the first part that does not match the annotation, and that part itself.
     misfit: str | None = None
     mismatched_part: Any = None
-    #: True if the conversion to JSON may have caused the misfit. A value that fitted at the sender but not here
-    #: normally proves that the annotation has changed, and the receiver refuses it. A doubtful misfit proves nothing.
+    #: True if the misfit can arise even if both sides run the same code. Normally, if a value fitted at the sender but
+    #: not here, the annotation must have changed, and the receiver refuses the value. But an instance of a user's class
+    #: may, for example, arrive as its base class, and such a doubtful misfit proves nothing.
     is_doubtful = False
     #: A description of the first part whose type the receiver cannot restore. Only a sender looks for it.
     loss: str | None = None
@@ -53,9 +57,10 @@ class Notes:
         #: False if plain JSON must not become a dataclass, a model, a set or a date. A decorator around the user's
         #: function may expect the plain JSON, and convert it itself.
         self.converts = converts
-        #: True if the values of enums stand for their members, as in a model with ``use_enum_values``.
+        #: True if the values of enums stand for the enums, as in a Pydantic model with ``use_enum_values``.
         self.has_enum_values = has_enum_values
-        #: True if the items of a set get their annotated type, although they have travelled with their own.
+        #: True if the items of a set are converted to the annotated type. A set is encoded together with the types of
+        #: its items, so they normally stay as they arrive. They need converting if the annotation has changed since.
         self.converts_set_items = converts_set_items
 
     def fresh(self, *, is_sending: bool | None = None) -> Notes:
@@ -146,7 +151,7 @@ ANY, NONE = Shape(), Nothing()
 
 
 class Deferred(Shape):
-    """A shape that is read at its first use, because it may contain itself."""
+    """The shape of an annotation that may contain itself. ``read`` parses the annotation at the shape's first use."""
 
     unchanged = frozenset()
 
@@ -173,8 +178,8 @@ class OneOf(Shape):
         self.is_scalar = all(member.is_scalar for member in members)
         self._members = [member for member in members if member is not NONE]
         classes = {cls for member in members for cls in member.unchanged}
-        # An enum may skip `restore` only if the union has no other member. Otherwise the sender must check whether the
-        # enum's plain value would be taken for that member.
+        # An enum may be in `unchanged` only if the union has no other member. Otherwise the sender must check whether
+        # the enum's plain value would be taken for that member.
         self.unchanged = frozenset(cls for cls in classes if len(self._members) == 1 or not issubclass(cls, Enum))
 
     @property
@@ -206,8 +211,10 @@ class OneOf(Shape):
             except ValueError as error:
                 errors.append(error)
                 continue
+            # No later member can be closer than an exact match.
             if not found.misfit and not found.distance:
                 return tried[-1]
+        # If no member fits, the error of one that had the right JSON type but an invalid value explains the most.
         if errors and all(found.misfit for _, _, found in tried):
             raise errors[0]
 

@@ -97,8 +97,11 @@ impl<'a> Attachment<'a> {
     /// Prints all lines and a summary, and returns the exit code.
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.job;
-        // The task that the next line waits for, its latest progress, and the means to tell a worker of that wait.
-        let (awaited, task_progress, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
+        // The unfinished task that holds up the printing, and the progress that it has last reported.
+        let awaited = OpenTasks::default();
+        let task_progress = RefCell::new(None);
+        // If this process is itself the command of a task, this guard tells its worker about the wait.
+        let mut waiting = WaitGuard::begin();
         // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
         self.printer.outputs.keep_receipts(self.job.identity());
         let acknowledgements = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
@@ -174,6 +177,7 @@ impl<'a> Attachment<'a> {
         let mut progress_line = ProgressLine::default();
         let (job, from) = (self.job, self.from);
         // With `--results`, finished lines are saved ahead of their turn whenever the next line to print is unfinished.
+        // `wait` is the time for which a request for a page waits for that line.
         let (mut saver, wait) =
             if self.printer.folder.is_some() { (Some(Saver::new()), Saver::WAIT) } else { (None, LONG_POLL) };
         // Translate the first wanted line into the number of a task.
@@ -188,6 +192,7 @@ impl<'a> Attachment<'a> {
             *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
             let suffix = task_progress.borrow().as_ref().map(|text| format!("; {text}")).unwrap_or_default();
             progress_line.show(&(view::progress(&page.job) + &suffix), &self.job.output);
+            // An empty page means that the next line is unfinished, so use the time to save later lines.
             if let Some(saver) = saver.as_mut().filter(|_| page.tasks.is_empty()) {
                 saver
                     .save_from(self.next.number, job, &page.job, |task| self.save_early(task, acknowledgements))
@@ -233,13 +238,15 @@ impl<'a> Attachment<'a> {
             let may_remake = may_remake && ended.may_be_remade();
             if is_unstarted(task) {
                 self.counts.add_unstarted();
-            } else if let Some(why) = self.print(&mut ended, fetched, may_remake).await? {
-                printer.note_remake(&ended, &why);
+            } else if let Some(remake_reason) = self.print(&mut ended, fetched, may_remake).await? {
+                // The line could not be printed, and has to run again.
+                printer.note_remake(&ended, &remake_reason);
                 // A lost node usually held many outputs. Retry all missing lines of this page together, so that they
                 // run in parallel.
                 let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
                 let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 missing.push(task);
+                // `naming` builds a request for exactly these tasks. `with_retries` repeats the request, not the tasks.
                 job.with_retries(|| job.retry(retry::naming(&missing, RetryJob::default()))).await?;
                 self.next.remakes += 1;
                 return Ok(false);
@@ -251,8 +258,8 @@ impl<'a> Attachment<'a> {
         Ok(true)
     }
 
-    /// Prints and counts a line. If its output is missing and may be made again, returns the reason instead. `fetched`
-    /// is the result of fetching that output in advance.
+    /// Prints and counts a line, and returns `None`. But if its output is missing or damaged and `may_remake` is true,
+    /// returns the reason why the line must run again. `fetched` is the result of fetching that output in advance.
     async fn print(
         &mut self,
         ended: &mut EndedLine,
@@ -272,11 +279,11 @@ impl<'a> Attachment<'a> {
             return Ok(Some(why));
         }
         let printed = self.printer.print(ended, &mut self.next.copied).await;
-        let missing = check_transfer(ended, printed)?;
-        if missing.is_none() {
+        let remake_reason = check_transfer(ended, printed)?;
+        if remake_reason.is_none() {
             self.printer.report(ended, &mut self.counts);
         }
-        Ok(missing)
+        Ok(remake_reason)
     }
 }
 

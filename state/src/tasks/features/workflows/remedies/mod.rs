@@ -36,7 +36,7 @@ impl State {
         require(self.tasks.workflows.pause_of(task).is_some(), RefusalCode::NOT_PAUSED, 0)?;
 
         // `target` has the task and the quota that it may still use. Its step name is empty, because only some remedies
-        // concern a step.
+        // concern a step. `pauses` could only refuse new tasks of a draining type, so it is left empty.
         let pauses = &Pauses::default();
         let target = TargetStep { task, name: "", allowance: self.allowance_for_steps(task, Growth::Accepted, pauses) };
         let (tasks, step) = (&mut self.tasks, &mut Step { time: self.time, revision: &mut self.revision, changes });
@@ -52,8 +52,11 @@ impl State {
                 tasks.note_pause(task);
             }
             Remedy::Restart(input) => {
+                // Without a new input, the next round gets the input of the present one.
                 let input = input.clone().unwrap_or_else(|| tasks.round_input(task).input);
                 tasks.check_input(target, &input)?;
+                // The restart removes the steps. `has_begun` preserves the fact that there were any, because a
+                // schedule's run that has begun may have to keep the next run from starting.
                 tasks.begin_round(task, &Restart::new(input), tasks.has_begun(task));
             }
             // A task whose deadline has passed gets no result. The next `Expire` fails it (D10).
@@ -87,6 +90,8 @@ impl Tasks {
     fn set_value(&mut self, target: TargetStep<'_>, value: &Bytes, now: ClusterTime) -> Result<(), Refused> {
         let stored = match self.workflows.step(target.task, target.name) {
             Some(wait) if self.workflows.has_signal(target.task, &wait.record) => StoredStep::clone(wait),
+            // `open` returns a copy of the step or a new one, and fails for a step that does not run code. Clearing
+            // `until` cancels the retry delay of a failed try.
             _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit_remedy())? },
         };
         self.workflows.overwrite(target, stored, value, now)?;
@@ -97,9 +102,9 @@ impl Tasks {
     }
 
     /// Forgets the outcome of a step, with its children or its signal. The sleeps and timeouts that have lost a race to
-    /// it start again (see `wins`).
+    /// this step start again, because the race has to be decided anew.
     fn reopen_step(&mut self, task: TaskId, name: &str) -> Result<(), Refused> {
-        // A step that still waits for its children cannot run again.
+        // A step that still waits for its children cannot run again. The children of a step form a job.
         let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit_remedy)?;
         let stored = stored.clone();
         let timers = self.timers_to_restart(task, |step| step.name == name);
@@ -120,6 +125,7 @@ impl Tasks {
         Ok(())
     }
 
+    /// Refuses a new input that is too large, that the task may not get, or whose additional bytes exceed the quota.
     fn check_input(&self, target: TargetStep<'_>, input: &Bytes) -> Result<(), Refused> {
         check_size(input.len(), MAX_VALUE)?;
         self.check_new_input(target.task, input)?;
@@ -143,6 +149,7 @@ impl Workflows {
         // Clear the marks that an earlier failure or an unreadable value has left on the step.
         (record.error_detail, record.blamed_by, record.unread_by) = (None, None, None);
         record.end(StepOutcome::Value(value.clone()), now);
+        // Refuse the changed step if it exceeds a limit or the quota.
         self.admit_step(TargetStep { name: &record.name, ..target }, record)?;
         if let Some(signal) = self.signal_taken_by(task, record) {
             // The value is stored twice: in the race, and in the signal's step.
