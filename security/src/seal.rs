@@ -31,7 +31,8 @@ use crate::keyring::{DerivedKeys, KeySet, Keyring, name};
 /// Seals the datagrams of one process, and opens the datagrams of other processes.
 pub struct Seal {
     keyring: Arc<Keyring>,
-    /// The keys that `sending` and `senders` belong to.
+    /// The keys from which `sending` and `senders` were derived. A keyring can have several secrets, so that a secret
+    /// can be replaced. The first one seals, and all of them open.
     keys: Arc<KeySet>,
     /// The beginning of the header: everything but the number of the datagram.
     head: [u8; HEADER_BYTES - 8],
@@ -96,9 +97,9 @@ impl Seal {
     fn for_process(keyring: Arc<Keyring>, sender: u64, process: u64) -> Self {
         let keys = keyring.keys();
         let mut head = [0; HEADER_BYTES - 8];
-        head[..3].copy_from_slice(&MAGIC);
-        head[7..15].copy_from_slice(&sender.to_be_bytes());
-        head[15..].copy_from_slice(&process.to_be_bytes());
+        head[..SECRET_AT].copy_from_slice(&MAGIC);
+        head[NODE_AT..RANDOM_AT].copy_from_slice(&sender.to_be_bytes());
+        head[RANDOM_AT..].copy_from_slice(&process.to_be_bytes());
         let sending = switch_secret(&mut head, keys.first());
         Self { keyring, keys, head, sending, count: 0, senders: BTreeMap::new(), opened: 0 }
     }
@@ -131,11 +132,15 @@ impl Seal {
             return Err(Unsealed::Open);
         }
         self.refresh();
+
+        // Parse the header. It is not authenticated until the body has been decrypted.
         let Some((head, body)) = sealed.split_at_mut_checked(HEADER_BYTES) else { return Err(Unsealed::Forged) };
-        let (process, count) = head[3..].split_at(size_of::<SenderId>());
+        let (process, count) = head[SECRET_AT..].split_at(size_of::<SenderId>());
         let process: SenderId = process.try_into().expect("it was split there");
         let count = u64::from_be_bytes(count.try_into().expect("the header ends with the number"));
         self.opened += 1;
+
+        // A known sender already has a key, and a window of the numbers that have arrived.
         if let Some(sender) = self.senders.get_mut(&process) {
             if !sender.window.is_new(count) {
                 return Err(Unsealed::Repeated);
@@ -145,12 +150,16 @@ impl Seal {
             sender.heard = self.opened;
             return Ok(datagram);
         }
+
+        // For a new sender, derive the key from the secret that the first four bytes of its id name.
         let Some(key) = self.keys.all.iter().find(|key| process.starts_with(&key.id)) else {
             let id = [process[0], process[1], process[2], process[3]];
             return Err(Unsealed::OtherSecret(name(id)));
         };
         let key = derive(key, &process[4..]);
         let datagram = open(&key, count, head, body)?;
+
+        // The datagram is genuine, so remember its sender. If the table is full, the longest silent sender makes room.
         let mut window = ReplayWindow { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
         window.note(count);
         if self.senders.len() >= SENDERS_MAX {
@@ -208,8 +217,8 @@ pub fn is_sealed(datagram: &[u8]) -> bool {
 
 /// Writes the name of the secret into the header of a process, and returns its key for sending.
 fn switch_secret(head: &mut [u8; HEADER_BYTES - 8], key: &DerivedKeys) -> LessSafeKey {
-    head[3..7].copy_from_slice(&key.id);
-    derive(key, &head[7..])
+    head[SECRET_AT..NODE_AT].copy_from_slice(&key.id);
+    derive(key, &head[NODE_AT..])
 }
 
 /// Returns the key of a process. `process` is its node id followed by its random number.
@@ -236,6 +245,11 @@ pub const OVERHEAD: usize = HEADER_BYTES + 16;
 
 /// The beginning of a sealed datagram. Unencrypted ones have the version 1.
 const MAGIC: [u8; 3] = *b"Tn\x02";
+
+/// The offsets in the header of the name of the secret, of the node id, and of the random number.
+const SECRET_AT: usize = 3;
+const NODE_AT: usize = 7;
+const RANDOM_AT: usize = 15;
 
 /// Length of the header in bytes.
 const HEADER_BYTES: usize = MAGIC.len() + size_of::<SenderId>() + 8;

@@ -10,8 +10,12 @@
 //! Where possible, a reason has a `WaitEnd`, which says that it ends at a time, or when certain tasks (*blockers*) have
 //! ended.
 //!
-//! The filter judges a task by its *class*: its requirements and the other facts that tasks which are treated alike
-//! have in common.
+//! The filter judges a task by its *class*: its requirements, and the workers that it avoids after failures. A
+//! `PlacementRequest` adds a `Blame` to the class, which records the workers and GPUs at which similar tasks have
+//! failed.
+//!
+//! A task that needs many resources, such as eight GPUs, may have an *earmark*: a worker sets these resources aside for
+//! it as they become free. Once the worker has *collected* all eight, the filter judges the task differently there.
 
 use std::cell::LazyCell;
 
@@ -29,7 +33,7 @@ use crate::waits::{Blocker, HoldCode, PendingTask, TaskHold, TaskWait, Unfit, Wa
 impl Master {
     /// Returns the reasons why each of these tasks waits. A task comes with the holds that the replicated state knows.
     pub(super) fn explain(&mut self, now: Nanos, tasks: Vec<PendingTask>) -> Vec<TaskWait> {
-        // Prepare the workers as a placement would. Their resources are indexed only once a task asks for some.
+        // Update the indexes of the workers, as a placement would. The index of resources is built only on demand.
         let time = self.clock.time(now);
         if tasks.iter().any(|pending| pending.task.options.resources().is_some()) {
             self.workers.index_resources();
@@ -37,12 +41,14 @@ impl Master {
         self.workers.refresh(time);
         let cluster = self.cluster_view(time);
         let mut candidates = Candidates::new(cluster);
-        // This places nothing. It only closes the workers that are set aside for tasks that may have killed workers.
-        placement::isolate(cluster, &mut candidates, 0);
+        // A task that may have killed workers must run in isolation, so some workers get no new tasks. Mark these
+        // workers in `candidates`. With a limit of zero, no task is placed.
+        placement::isolate(cluster, &mut candidates, /* limit */ 0);
 
-        // A job that may start only a few more members can reserve that capacity for members that need more resources.
-        // `kept_places` maps each such job to one of these larger members. This depends on the order of the members, so
-        // it takes a dry run of a placement, which is made only if a task below needs it.
+        // Suppose that a job may start one more member, and that its next member waits for eight GPUs. The job can keep
+        // that place for it, so smaller members wait although a worker is free. `kept_places` maps each such job to the
+        // larger member. Only a dry run of a placement can tell, so one is made if a task below needs it. It works on a
+        // copy of `turns`, the state of fair scheduling.
         let kept_places =
             LazyCell::new(|| placement::place(cluster, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
 
@@ -69,20 +75,19 @@ impl Master {
 fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidates<'_>) -> TaskWait {
     let (workers, requirements) = (candidates.cluster_view().workers, class.requirements);
 
-    // Build the requests for the filter. Each combines the class with a `Blame`, the record of where such tasks have
-    // failed. `collecting` is for the worker at which the task's earmark has collected all its resources, if there is
-    // one, and `ordinary` is for all other workers. `unserved` replaces `ordinary` if no worker can run the task at
-    // all.
-    let unserved = PlacementRequest {
+    // Build the request for the filter. `new` returns `None` if no worker can run the task at all. The user still needs
+    // each worker's reason, so a request that compares no workers is used then.
+    let without_suitable_worker = PlacementRequest {
         class,
         blame: Blame::unserved(class, candidates.cluster_view()),
         purpose: GrantPurpose::Ordinary,
     };
-    let (ordinary, collecting) = (
-        PlacementRequest::new(class, None, candidates).unwrap_or(unserved),
-        PlacementRequest::collecting(id, requirements, candidates),
-    );
+    let ordinary = PlacementRequest::new(class, None, candidates).unwrap_or(without_suitable_worker);
+
+    // If a worker has collected all resources of the task's earmark, that worker is asked with another request.
+    let collecting = PlacementRequest::collecting(id, requirements, candidates);
     let worker_with_resources = workers.collected().find(|(_, task)| task.id == id).map(|(node, _)| node);
+
     let earmarked = workers.earmarks().workers_of(id).to_vec();
     let mut wait = TaskWait::new(id, requirements.kind.clone());
     (wait.is_from_master, wait.earmarked) = (true, earmarked);
@@ -91,6 +96,7 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
     for (&node, worker) in workers.iter() {
         let Some(offer) = worker.session.as_ref().map(|session| &session.offer) else { continue };
         let request = if worker_with_resources == Some(node) { &collecting } else { &ordinary };
+        // Only a deliberate bug drops a reason here. It keeps just the permanent ones (`is_never`).
         let unfit = candidates.admit(request, node).err().filter(|it| it.is_never() || !is_on(Bug::WaitsWithoutReason));
         let group = wait.group(unfit, requirements);
         // `add` returns an entry if the group lists this worker as an example. Only such workers get details.
@@ -102,11 +108,11 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
                 example.gpus = request.blame.barred_gpus(candidates.examine(node));
             }
         }
-        // The group reports the largest amounts that one of its workers has for the task. If attempts hold the
-        // resources, that is the free part. If waiting parents hold them, it is the part that becomes free without
-        // them. Otherwise it is the worker's whole offer.
+        // The group reports the largest amounts of resources that one of its workers has for the task.
         match unfit {
+            // Running attempts hold the resources, so report what is free.
             Some(Unfit::IN_USE) => group.note_amounts(requirements, &candidates.examine(node).free),
+            // Parents hold them while they wait for their children, so report what can become free without them.
             Some(Unfit::PARENTS) => group.note_amounts(requirements, &offer.attainable()),
             _ => group.note_amounts(requirements, &offer.resources),
         }
@@ -126,11 +132,12 @@ fn with_own_holds(
     if live_tasks.reserved_for(id).is_some() {
         return vec![TaskHold::new(HoldCode::STARTING)];
     }
-    let mut take = |code| holds.extract_if(.., |hold| hold.code == code).next();
+
+    let mut remove_hold = |code| holds.extract_if(.., |hold| hold.code == code).next();
     // Both the state and the master may know of a start time or a full job. Remove the state's hold, and add one that
     // combines the two.
-    let due = take(HoldCode::NOT_DUE).and_then(|hold| hold.end.time).max(live_tasks.due_at(id));
-    let is_job_full = take(HoldCode::JOB).is_some() || !live_tasks.job_room().has(class.requirements.job);
+    let due = remove_hold(HoldCode::NOT_DUE).and_then(|hold| hold.end.time).max(live_tasks.due_at(id));
+    let is_job_full = remove_hold(HoldCode::JOB).is_some() || !live_tasks.job_room().has(class.requirements.job);
     if is_job_full {
         // The task waits for the running members of its job. A worker's `ledger` lists its attempts.
         let all = workers.values().flat_map(|worker| worker.ledger.iter());

@@ -15,6 +15,9 @@
 //! A new master finds pending tasks that had an attempt under its predecessors. It keeps them in `unread`, and adds
 //! them in batches (`read`), so that it can start to work immediately, however many there are.
 //!
+//! A task with resources is *blocked* if no worker can run it at present, and it has therefore returned the permits of
+//! its limits, so that other tasks can use them. It is not ready, but workers may set resources aside for it.
+//!
 //! # Retries avoid workers
 //!
 //! A task's *failure history* lists the workers at which its attempts have failed. Its `Avoidance` says how strictly it
@@ -61,7 +64,7 @@ pub(super) struct LiveTasks {
     attempted: BTreeMap<TaskId, Box<AttemptedTask>>,
     /// The ready tasks of `attempted` by class, each class in the order in which its tasks are placed.
     ready: BTreeMap<TaskClass, BTreeSet<TaskRank>>,
-    /// The classes in `ready` whose tasks are failure hooks.
+    /// The classes in `ready` whose tasks are hooks, which the cluster submits after a failure.
     hooks: BTreeSet<TaskClass>,
     /// The tasks that must not be placed before a certain time, by that time.
     waiting: BTreeSet<(ClusterTime, TaskId)>,
@@ -117,7 +120,9 @@ pub(super) enum LiveStage {
     Granted(Assigned, DispatchState),
 }
 
-/// The worker's knowledge of a grant.
+/// What the worker can know of a grant. The master *dispatches* a grant by sending the attempt to the worker, and the
+/// worker lists its attempts in regular *reports*. If two reports lack a dispatched attempt, its state goes from
+/// `OnThisLink` through `Missing` to `Again`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum DispatchState {
     /// The worker certainly has not heard of it: this master made the grant and has not sent it.
@@ -126,7 +131,8 @@ pub(super) enum DispatchState {
     Earlier,
     /// The grant was dispatched on the present link, or the worker reports that it holds the attempt.
     OnThisLink,
-    /// The grant was dispatched, but one report did not name it. The two messages may have crossed.
+    /// The grant was dispatched, but one report did not name it. The two messages may have crossed. A dispatch that did
+    /// not fit on a congested link has this state, too.
     Missing,
     /// The grant was dispatched again, because the reports do not name it.
     Again,
@@ -181,12 +187,12 @@ impl LiveTasks {
         }
     }
 
-    /// Returns true if a task is still ready, is not blocked (see `blocked`), and its task type is not paused.
+    /// Returns true if a task is still ready, is not blocked, and its task type is not paused.
     pub(super) fn is_ready(&self, task: &WaitingTask) -> bool {
         self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
-    /// Returns true if resources may be set aside for a task: it is ready, or it is blocked (see `blocked`).
+    /// Returns true if resources may be set aside for a task: it is ready, or it is blocked.
     pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
         (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.requirements.kind)
     }
@@ -199,8 +205,7 @@ impl LiveTasks {
         }
     }
 
-    /// Returns the *blocked* tasks: tasks with resources that have returned the permits of their limits, because no
-    /// worker can run them at present. Only the first task of each set of requirements is returned.
+    /// Returns the first blocked task for each set of requirements.
     pub(super) fn blocked(&self) -> impl Iterator<Item = WaitingTask> {
         self.fresh.blocked().map(|((Reverse(priority), id), requirements)| WaitingTask { id, priority, requirements })
     }
@@ -367,6 +372,7 @@ impl LiveTasks {
         item.stage = LiveStage::Ready(avoidance);
         self.had_resources |= !class.requirements.resources.is_empty();
         self.had_time_limits |= class.requirements.time_limit(&item.task.spec).is_some();
+        // A task with a submitter or a tenant has its own fair share of the cluster.
         self.had_tenants |= class.requirements.has_share();
         // A failure hook is recognised by a special nesting depth.
         if class.requirements.depth == Depth::HOOK {
@@ -378,6 +384,7 @@ impl LiveTasks {
     /// Applies the new priority of a task that has had an attempt. Its stage does not change.
     pub(super) fn follow_priority(&mut self, task: LiveTask, faults: &mut Faults, now: ClusterTime) {
         // A task that was still unread is added here, with its new priority, as `read` would add it.
+        // `forget` removes it from `unread`, and returns true if it was there.
         if self.unread.forget(task.id) {
             faults.recall(&task, now);
             return self.insert(task, now);
@@ -397,6 +404,7 @@ impl LiveTasks {
 
     /// Applies the corrected failure history of a task that has had an attempt. Its stage does not change.
     pub(super) fn follow_failure_history(&mut self, task: LiveTask, faults: &mut Faults, now: ClusterTime) {
+        // As in `follow_priority`, a task that was still unread is simply added.
         if self.unread.forget(task.id) {
             faults.recall(&task, now);
             return self.insert(task, now);
@@ -470,7 +478,8 @@ impl LiveTasks {
         TaskClass::of(task, avoidance)
     }
 
-    /// Returns the task class of a ready task with these requirements.
+    /// Returns the task class of a ready task with these requirements, borrowed from `ready`. A task that is not there,
+    /// such as a fresh one, gets the `plain` class, which avoids no worker.
     pub(super) fn class_ref_of<'a>(&'a self, id: TaskId, requirements: &'a Requirements) -> TaskClassRef<'a> {
         let Some(AttemptedTask { task, stage: LiveStage::Ready(avoidance) }) = self.item(id) else {
             return TaskClassRef::plain(requirements);

@@ -4,6 +4,13 @@
 //! each of its tasks, and a task fails after too many deaths. But the process may only have been frozen or cut off. It
 //! proves that it is alive: it hands these attempts back when it has a new session, and the cluster then withdraws the
 //! deaths (D56 in `docs/internals/rules.md`).
+//!
+//! The worker calls the methods in this order:
+//!
+//! 1. `add`, for each attempt that it aborts because the session is lost.
+//! 2. `report`, when a master has confirmed a session. It is called again for each new link or master, because the
+//!    earlier messages may have been lost.
+//! 3. `forget_reported`, when that master confirms the session once more, and so has received the messages.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +21,7 @@ use crate::types::{Fence, SessionId, TaskId};
 /// The interrupted attempts that a master may not know of yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Interrupted {
-    /// The task of each attempt, and the session that was lost.
+    /// The task of each attempt, and the session that was lost. An attempt is identified by its fencing token.
     attempts: BTreeMap<Fence, (TaskId, SessionId)>,
     /// The session that a master has confirmed last.
     session: Option<SessionId>,
@@ -36,13 +43,14 @@ impl Interrupted {
     /// master notices that the worker lacks them (F11).
     pub(super) fn report(&mut self, session: SessionId) -> Vec<ToMaster> {
         self.session = Some(session);
-        let ended = self.attempts.iter().filter(|(_, (_, lost))| *lost != session);
-        ended.map(|(&fence, &(task, _))| ToMaster::HandBack { task, fence, never_started: false }).collect()
+        let of_ended_sessions = self.attempts.iter().filter(|(_, (_, lost))| *lost != session);
+        of_ended_sessions.map(|(&fence, &(task, _))| ToMaster::HandBack { task, fence, never_started: false }).collect()
     }
 
     /// Forgets the reported attempts. The caller has got a further confirmation on the same link, which shows that the
     /// master has received the reports.
     pub(super) fn forget_reported(&mut self) {
+        // `report` has left out the attempts of the current session, so they stay.
         self.attempts.retain(|_, (_, lost)| Some(*lost) == self.session);
     }
 }

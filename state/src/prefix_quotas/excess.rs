@@ -3,7 +3,7 @@
 //!
 //! A new request must fit into the quota. Work that was already accepted may exceed it, because the sizes of results
 //! and steps are unknown in advance. An excess uses the *spare room*: the free space of the cluster, minus the unused
-//! quotas of all prefixes. For example, 46 MiB are free and another team has 10 MiB of its quota left. The spare room
+//! quotas of all prefixes. For example, 46 MiB are free and another prefix has 10 MiB of its quota left. The spare room
 //! is then 36 MiB. Each byte of excess takes a byte from it, so the two are equal when the excess has grown to 18 MiB.
 //!
 //! | the excess is more than | consequence |
@@ -59,9 +59,9 @@ pub(crate) struct NameRoom {
 }
 
 impl State {
-    /// Returns the space that is left under this name. That is `bytes`, the space that the cluster has left, unless the
-    /// name's prefix has less.
-    pub(crate) fn room_for_name(&self, name: &str, growth: Growth, bytes: u64) -> NameRoom {
+    /// Returns the space that is left under this name, such as a task type. That is `cluster_room`, the bytes that the
+    /// cluster has left, unless the name's prefix has less.
+    pub(crate) fn room_for_name(&self, name: &str, growth: Growth, cluster_room: u64) -> NameRoom {
         let narrowed = self.with_prefix(name, |ceiling, spare| {
             // Each added byte increases the excess, and also reduces the spare room. So `n` more bytes are allowed
             // while `excess + n <= spare - n`, or, for a new tree, while `2 * (excess + n) <= spare - n`.
@@ -74,22 +74,22 @@ impl State {
             let recommended_quota = ceiling.taken.max(ceiling.quota) + MAX_VALUE as u64;
             NameRoom { bytes: ceiling.unused() + allowed_excess, of_prefix: Some(ceiling.refusal(recommended_quota)) }
         });
-        narrowed.filter(|room| room.bytes < bytes).unwrap_or(NameRoom { bytes, of_prefix: None })
+        narrowed.filter(|room| room.bytes < cluster_room).unwrap_or(NameRoom { bytes: cluster_room, of_prefix: None })
     }
 
     /// Returns the space that is left under the kind of a task, like [`Self::room_for_name`].
-    pub(crate) fn room_for_task(&self, task: TaskId, growth: Growth, bytes: u64) -> NameRoom {
-        let whole = NameRoom { bytes, of_prefix: None };
-        self.kind_under_quotas(task).map_or(whole, |kind| self.room_for_name(&kind, growth, bytes))
+    pub(crate) fn room_for_task(&self, task: TaskId, growth: Growth, cluster_room: u64) -> NameRoom {
+        let whole = NameRoom { bytes: cluster_room, of_prefix: None };
+        self.kind_under_quotas(task).map_or(whole, |kind| self.room_for_name(&kind, growth, cluster_room))
     }
 
     /// Returns the space that is left for an operation that adds to a task, or that sets a schedule or a limit.
-    pub(crate) fn room_for_operation(&self, operation: &Operation, bytes: u64) -> NameRoom {
+    pub(crate) fn room_for_operation(&self, operation: &Operation, cluster_room: u64) -> NameRoom {
         match (operation, operation.extended_task()) {
             (Operation::Step { action: StepAction::Children { .. }, .. }, Some(task)) => {
-                self.room_for_task(task, Growth::NewTree, bytes)
+                self.room_for_task(task, Growth::NewTree, cluster_room)
             }
-            (_, Some(task)) => self.room_for_task(task, Growth::Accepted, bytes),
+            (_, Some(task)) => self.room_for_task(task, Growth::Accepted, cluster_room),
             (
                 Operation::Limit(LimitOperation::Set { name, .. })
                 | Operation::Schedule(
@@ -98,8 +98,8 @@ impl State {
                     | ScheduleOperation::Set { name, .. },
                 ),
                 None,
-            ) => self.room_for_name(name, Growth::Request, bytes),
-            _ => NameRoom { bytes, of_prefix: None },
+            ) => self.room_for_name(name, Growth::Request, cluster_room),
+            _ => NameRoom { bytes: cluster_room, of_prefix: None },
         }
     }
 
@@ -124,8 +124,8 @@ impl State {
         usage.iter().filter(|ceiling| ceiling.excess() > spare).map(|ceiling| ceiling.prefix.into()).collect()
     }
 
-    /// Truncates the reason for a purge to one line if any prefix is halted, which means that its tasks get no
-    /// attempts. That saves space, because each purged task stores a copy.
+    /// Truncates the reason for a purge, which cancels many tasks, to one line if any prefix is halted, which means
+    /// that its tasks get no attempts. That saves space, because each purged task stores a copy.
     pub(crate) fn fit_common_reason<'a>(&self, reason: &'a str) -> &'a str {
         if self.halted_prefixes().is_empty() { reason } else { cut(reason, MAX_LINE) }
     }
@@ -155,6 +155,7 @@ impl State {
     /// Returns the spare room, in bytes. It is at least a quarter of the free space, so that accepted work can end even
     /// if the quotas promise more than the cluster has.
     fn spare_room(&self, usage: &PrefixUsage) -> u64 {
+        // Tasks may take only a part of the cluster's quota, so the free space is limited to what is left of that part.
         let free = self.quota.left(self.bytes()).min(self.share_of_tasks().left());
         free.saturating_sub(usage.iter().map(Ceiling::unused).sum()).max(free / 4)
     }
@@ -177,7 +178,8 @@ impl NameRoom {
         cut(reason, usize::try_from(self.bytes).unwrap_or(usize::MAX).max(MAX_LINE))
     }
 
-    /// Replaces the refusal of a full cluster with a refusal that names the prefix, if the prefix has less space.
+    /// Replaces the refusal of a full cluster (`full()`) with a refusal that names the prefix, if the prefix has less
+    /// space.
     pub(crate) fn explain(self, why: Refused) -> Refused {
         self.of_prefix.filter(|_| why == full()).map_or(why, Refused::from)
     }

@@ -8,6 +8,9 @@
 //! So a node can find out which node is at an address without making a link, even if the address turns out to be its
 //! own. If there are two streams between the same nodes, one is closed before it becomes a link.
 //!
+//! The *cookie* is a hash of the cluster's name and secret. It is not sent. A hello carries a `proof` that is computed
+//! from it, so two processes notice if they were started with different secrets.
+//!
 //! # Invariants
 //!
 //! * No message of the hello is longer than [`MAX_HELLO`] bytes, and the whole hello takes at most [`DEADLINE`].
@@ -110,6 +113,7 @@ impl Hello {
         if theirs.proof != proof(cookie, theirs.node, theirs.link) {
             return Some(Refusal::OtherSecret);
         }
+        // The two must be in the same cluster, unless one of them is in none yet.
         if !are_compatible(self.cluster, theirs.cluster) {
             return Some(Refusal::OtherCluster { theirs: theirs.cluster });
         }
@@ -132,9 +136,8 @@ pub(super) fn name(cluster: &str, node: NodeId, role: LinkRole) -> CertificateNa
     CertificateName::new(cluster, node, role)
 }
 
-/// Returns a hash that shows that a node was started with the same name and secret. The `cookie` is a hash of these
-/// two. The proof keeps a wrongly configured node from replacing links. It does not protect against an attacker who can
-/// read the stream.
+/// Returns a hash that shows that a node was started with the same cluster name and secret. The proof keeps a wrongly
+/// configured node from replacing links. It does not protect against an attacker who can read the stream.
 pub(super) fn proof(cookie: &str, node: NodeId, link: u64) -> u64 {
     let mut hash = Sha256::new();
     hash.update(cookie.as_bytes());
@@ -183,8 +186,11 @@ pub(super) async fn read<T: DeserializeOwned>(stream: &mut HelloStream) -> io::R
     wire::decode(&body, MAX_HELLO).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Returns the reason why a hello or the handshake before it failed. `None` if the stream only ended.
+/// Converts the I/O error of a hello, or of the TLS handshake before it, into a refusal. Returns `None` if the stream
+/// only ended.
 pub(super) fn refusal(error: &io::Error) -> Option<Refusal> {
+    // The error may wrap a refusal, as in `read`, or report an untrusted certificate. Any other invalid data means that
+    // the peer does not speak this protocol at all, which is `Refusal::Version`.
     let known = error.get_ref().and_then(|inside| inside.downcast_ref::<Refusal>()).cloned();
     let untrusted = || security::distrust(error).map(|why| Refusal::Untrusted { why });
     known.or_else(untrusted).or_else(|| (error.kind() == io::ErrorKind::InvalidData).then_some(Refusal::Version))

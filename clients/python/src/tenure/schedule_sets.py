@@ -61,7 +61,8 @@ class ScheduleSet:
         schedules, ``name`` must be unique in the cluster. In a Django project, ``tz`` defaults to ``TIME_ZONE``.
         """
         check_options(options, ScheduleOptions)
-        describe_schedule({}, options)  # Raises here, and not at the deployment, if the options are invalid.
+        # Build a request without a task and discard it, so that invalid options raise here and not at the deployment.
+        describe_schedule({}, options)
         if name in self._declared:
             raise ValueError(f"`{self.app}` declares the schedule `{name}` twice; give each schedule its own name")
         call = call_of(task, (), {})
@@ -97,7 +98,7 @@ class ScheduleSet:
             plan = self._plan(client, wanted, adopt)
             # Removals come last, so that a definition which the cluster rejects leaves no work unscheduled.
             for name, new in wanted.items():
-                guard.check()
+                guard.check()  # Raises if the lock has been lost.
                 client.schedules._set(name, new)
             runs = _obsolete_runs(client, plan, wanted)
             # Runs are cancelled before their schedule is removed. If this deployment were interrupted in between, the
@@ -127,6 +128,7 @@ class ScheduleSet:
 
     def _definitions(self, client: Client) -> dict[str, dict[str, Any]]:
         """Return the JSON that defines each declared schedule in the cluster, by its name."""
+        # `_describe_schedule` takes the positional and the keyword arguments of `Client.schedule`.
         described = (
             client._describe_schedule((name, call), {**with_project_zone(options)})
             for name, (call, options) in self._declared.items()
@@ -135,6 +137,7 @@ class ScheduleSet:
 
     def _plan(self, client: Client, wanted: Mapping[str, Any], adopt: bool) -> Deployment:
         """Return the changes to the schedules."""
+        # The application that owns each schedule of the cluster, or `None` for a schedule that was made by hand.
         owners = {view["name"]: view.get("app") for view in client._http.rows("/v1/schedules", "schedules")}
         for name in sorted(owners.keys() & self._declared.keys()):
             if owners[name] is None and not adopt:
@@ -167,6 +170,7 @@ class Deployment:
 
 
 def _obsolete_runs(client: Client, plan: Deployment, wanted: Mapping[str, Any]) -> dict[str, ObsoleteRuns]:
+    """Return, for each replaced or removed schedule, the finder of the runs that the deployed code cannot run."""
     # An unchanged schedule counts too: an interrupted deployment may have set it, and cancelled only some of its runs.
     return {name: ObsoleteRuns(client._http, name, wanted.get(name)) for name in (*plan.replaced, *plan.removed)}
 
@@ -174,6 +178,7 @@ def _obsolete_runs(client: Client, plan: Deployment, wanted: Mapping[str, Any]) 
 def _cancel(
     runs: Mapping[str, ObsoleteRuns], names: Iterable[str], *, dry_run: bool = False
 ) -> tuple[tuple[str, str], ...]:
+    """Cancel the obsolete runs of the schedules ``names``. Return pairs of a schedule and a task id."""
     return tuple((name, id) for name in names for id in runs[name].cancel(dry_run=dry_run))
 
 
@@ -185,6 +190,7 @@ def _kind_of(call: Call[Any]) -> str:
 
 
 def _matches(schedule: Schedule, call: Call[Any], options: Mapping[str, Any]) -> bool:
+    """Return true if a deployed schedule has the declared task type and timing."""
     new = describe_schedule({}, with_project_zone(options))
     declared = _kind_of(call), new.get("cron"), new.get("zone"), span_of(new.get("every_ms"))
     return declared == (schedule.kind, schedule.cron, schedule.tz, schedule.every)

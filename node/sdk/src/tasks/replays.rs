@@ -44,17 +44,20 @@ pub async fn replay(
     mut known: Vec<TaskDetails>,
     wanted: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
-    // An old cluster does not know the operation `Replay`, so this client submits the new tasks itself.
+    // An old cluster does not know the operation `Replay`, so this client submits the new tasks itself. That fallback
+    // is not used if steps must be kept.
     if wanted.kept_steps.is_empty() && !compat::replays::are_known(client).await? {
         return Box::pin(compat::replays::submit(client, &known, wanted)).await;
     }
-    // A task depends only on older tasks. Sorting by the original tasks therefore puts each task after its
-    // dependencies.
+
+    // Put each task after its dependencies. A task depends only on older tasks, so the ids give that order. A dead task
+    // that is itself a replay has a later id, so it is sorted by the id of its original task (`origin`).
     known
         .sort_by_key(|dead| (dead.definition.options.origin.as_ref().map_or(dead.task, |first| first.task), dead.task));
     known.dedup_by_key(|dead| dead.task);
     let mut results = BTreeMap::new();
-    // One request has at most `MAX_FORGOTTEN` tasks. The span records their submission for tracing.
+    // `MAX_FORGOTTEN` is the number of dead tasks that one command may remove, so it also bounds a request. The span
+    // records their submission for tracing.
     for part in known.chunks(MAX_FORGOTTEN) {
         let span = SubmitSpan::begin(&Vec::from_iter(part.iter().map(|dead| dead.definition.clone())));
         let replayed = send(client, request(client, part, wanted, &span)).await;
@@ -188,7 +191,7 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
     request.kept_steps.clone_from(&wanted.kept_steps);
     (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace_headers).unwrap_or_default();
-    // If a handler makes this call, `holder` is the handler's attempt.
+    // If a task's handler makes this call, its attempt (`slot.holder()`) becomes the parent in the request.
     (request.parent, request.prefix) = (client.slot.holder(), client.backend().name_prefix().to_owned());
     request
 }
@@ -213,8 +216,9 @@ pub(super) fn submitted(result: Replayed) -> Option<Submitted> {
     if let Replayed::Submitted(replay) | Replayed::Without(replay, _) = result { Some(replay) } else { None }
 }
 
-/// Returns the task that this one replays. The link may be derived from an idempotency key, which any client can
-/// choose. So it counts only if it points to an earlier task, which rules out cycles.
+/// Returns the older task that this one replays, if there is one. The field `replay_of` may be derived from an
+/// idempotency key, which any client can choose. So it counts only if it points to an earlier task, which rules out
+/// cycles.
 pub(crate) fn older(known: &TaskDetails) -> Option<TaskId> {
     known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }
@@ -225,6 +229,7 @@ pub(crate) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Ve
         Err(Error::Denied(_)) => {}
         all => return all,
     }
+    // One forbidden task makes the whole request fail, so ask for each task separately.
     let mut known = Vec::new();
     for &task in tasks {
         match client.describe(&[task]).await {

@@ -1,27 +1,25 @@
 //! Changes of the voters on the leader, and the way in which nodes without the log follow the master.
 //!
-//! The roster says which nodes should vote. `reconcile_voters` moves the configuration of consensus towards it, step by
-//! step.
+//! The file has three parts:
 //!
-//! Only voters and learners hold the log, so only they receive the leader's heartbeats. All other nodes are *outside*,
-//! which here has nothing to do with external workers. The master announces itself to them once per renewal period, and
-//! they forward their requests to it.
+//! 1. **The leader changes the voters.** Suppose that an operator promotes a node. That changes only the roster, which
+//!    says which nodes should vote. `reconcile_voters` then moves the configuration of consensus (`conf`) towards the
+//!    roster, step by step. During a change, `conf.outgoing` has the old voters, which still vote.
+//! 2. **The master announces itself.** Only voters and learners hold the log, so only they receive the leader's
+//!    heartbeats. All other nodes are *outside*, which here has nothing to do with external workers. They must know
+//!    where to forward their requests, so `announce_master` tells them once per renewal period, and they record it in
+//!    `on_master_heard`. A node that an operator has removed is told that instead (`on_removed`).
+//! 3. **Any node asks who leads**, and whether it is itself a voter, a learner or outside (its `Part`). An outside node
+//!    answers from the last announcement, `known_master`. The other nodes ask consensus, whose `is_fresh` is true if
+//!    this node has heard from a leader recently.
 //!
-//! A node also learns here that an operator has removed it: the master repeats the message (`announce_master`), and the
-//! node believes it after a renewal period (`on_removed`).
-//!
-//! The file has three parts of `Replica`. The leader runs `reconcile_voters` and `announce_master`. A node that
-//! receives an announcement runs `on_master_heard` or `on_removed`. The remaining functions tell any node who leads,
-//! and whether it is a voter, a learner or outside (its `Part`).
-//!
-//! `conf` is the configuration of consensus. During a change of the voters, its list `outgoing` has the old voters,
-//! which still vote. `consensus.is_fresh` is true if this node has heard from a leader recently.
+//! `known_nodes` has the facts about the other nodes, such as the links to them, from which changes are chosen.
 //!
 //! # Invariants
 //!
 //! * The leader makes one change at a time, and derives each one anew from the current facts. The module `policy`
 //!   chooses the change, and only the leader asks it.
-//! * A node without a place in the log answers nothing from its own state. It forwards requests to the master, which
+//! * A node without the log answers nothing from its own state. It forwards requests to the master, which
 //!   tells all such nodes that it leads.
 
 use std::time::Duration;
@@ -74,11 +72,12 @@ impl Replica {
         }
         effects.note(format!("the voters change to {} with {} learners", comma_separated(&voters), learners.len()));
         let target = TargetConfig { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
+        // `context` is a new number that identifies this request to consensus.
         let (context, epoch) = (self.context(), self.consensus.epoch());
         self.step_consensus(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
     }
 
-    /// Tells every linked node without a place in the log that this node is the master, or that the other node was
+    /// Tells every linked node without the log that this node is the master, or that the other node was
     /// removed. With `only`, tells just that node.
     pub(in crate::replica) fn announce_master(&self, only: Option<NodeId>, effects: &mut Effects) {
         // A leader is *at work* once it has applied the first entry of its epoch, unless it is transferring leadership.
@@ -95,7 +94,8 @@ impl Replica {
             let is_removed = self.state.roster().removed.contains(&node);
             let message = if is_removed { founding::Message::Removed } else { founding::Message::Leads { epoch } };
             effects.send(node, message);
-            // The node may still believe that it is a learner, because no leader sends it the entry that removed it.
+            // The node may still believe that it is a learner, because no leader sends it the entry that took it out of
+            // the configuration. A *dismissal* is the message of consensus that corrects this belief.
             if let Some(dismissal) = self.consensus.dismissal(node) {
                 effects.send(node, dismissal);
             }
@@ -110,8 +110,7 @@ impl Replica {
         }
     }
 
-    /// Records that a master has announced itself. A node without a place in the log learns of the master in no other
-    /// way.
+    /// Records that a master has announced itself. A node without the log learns of the master in no other way.
     pub(in crate::replica) fn on_master_heard(
         &mut self,
         now: Nanos,
@@ -173,7 +172,7 @@ impl Replica {
         }
     }
 
-    /// Returns true if this node belongs to a cluster but has no place in the log. Its own state is then empty or old.
+    /// Returns true if this node belongs to a cluster but does not hold the log. Its own state is then empty or old.
     pub(in crate::replica) fn is_outside(&self) -> bool {
         // A removed node may still find itself in its old configuration. It is *overtaken* if the master of a newer
         // epoch announces itself, which a master does only to nodes without the log. That announcement counts only
@@ -181,6 +180,7 @@ impl Replica {
         let is_newer_master =
             |master: AnnouncedMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
         let is_overtaken = || !self.consensus.is_fresh(self.now) && self.known_master.is_some_and(is_newer_master);
+        // `is_founded` is false until this node has accepted the genesis of a cluster.
         self.consensus.is_founded() && (self.part() == Part::Outside || is_overtaken())
     }
 

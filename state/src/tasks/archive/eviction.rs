@@ -9,14 +9,18 @@
 //!    command (`sweep_portion`).
 //! 2. A record with the default retention period (`keep`) is archived when that period ends, if the archive retains
 //!    tasks for longer (`remove_expired`).
-//! 3. The children of a workflow follow their parent (`remove_member`).
+//! 3. The children of a workflow's step are the members of a job that the step owns. When a child leaves that job, it
+//!    follows its parent into the archive, if the parent is there (`remove_member`).
 //!
 //! All three end in `evict`, which removes the record and queues it in `archive.leaving`. `sweep` then hands that queue
-//! to the *catalog*, the replicated list of the archive's bundles. The catalog is *backed up* if so much waits to be
-//! written to disk that no further record is archived.
+//! to the *catalog*, the replicated list of the archive's bundles, and the voters write these bundles to disk. The
+//! catalog is *backed up* if so much waits to be written that no further record is archived.
 //!
-//! A *team* is a prefix with a quota. A `Term` is the retention of an archived task: it is kept until `keep_until`, and
-//! deleted by `delete_by`, if that is set.
+//! A `Term` says how long the archive keeps a task, and is unrelated to Raft's term. If the submitter has chosen a
+//! retention period, the task is readable until `keep_until`, and must be deleted by `delete_by`. With the default
+//! period, `delete_by` is `None`, so the archive may keep the task for longer.
+//!
+//! A *team* is a prefix with a quota.
 //!
 //! # Invariants
 //!
@@ -78,6 +82,7 @@ impl Tasks {
             return None;
         }
         let MemoryUsage { finished, share, margin } = self.usage(pressure);
+        // The catalog's `head` stores the progress of the sweep between commands.
         match catalog.head.sweep {
             EvictionSweep::After(..) => Some(ClusterTime(0)),
             _ if finished <= share => None,
@@ -97,6 +102,7 @@ impl Tasks {
             sweep => sweep,
         };
         self.archive.catalog.edit_head(|head| head.sweep = sweep);
+
         let room = self.room_for_finished(pressure);
         // From version 11 on, each prefix with a quota (a team) gets its own bundles.
         let teams = if self.version >= Version::V11 { &self.prefix_quotas } else { &PrefixBytes::default() };
@@ -146,16 +152,19 @@ impl Tasks {
         bytes
     }
 
+    /// Returns the memory that finished tasks take, and the share of the quota that they may take.
     fn usage(&self, pressure: Pressure) -> MemoryUsage {
         let Pressure { quota, others, .. } = pressure;
-        let all = self.bytes();
-        let finished = all.saturating_sub(self.backlog() + self.archive.bytes());
+        let all_tasks = self.bytes();
+        // Leave out the unfinished and just finished tasks (the backlog), and the archive's own data in memory.
+        let finished = all_tasks.saturating_sub(self.backlog() + self.archive.bytes());
+        // In the eager mode, tasks are archived even if memory is plentiful.
         if self.archive.catalog.settings().mode == ArchiveMode::Eager {
             return MemoryUsage { finished, share: 0, margin: 0 };
         }
         // Nothing is refused while all data takes at most half of the quota. So the share of finished tasks is also
         // limited to what the other data leaves of that half.
-        let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all - finished + others));
+        let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all_tasks - finished + others));
         // In a cluster that is nearly full, finished tasks could never reach the usual margin.
         MemoryUsage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
     }
@@ -171,6 +180,7 @@ impl Tasks {
             return false;
         }
         let record = self.records[&task].record();
+        // Each arm has the conditions of the sweep that is responsible: the team's own sweep, or the general one.
         match self.records.by_prefix().index_of(&record.spec().kind) {
             Some(team) => self.archives_team(team) && record.is_worth_archiving(),
             None => record.spec().keep > MIN_KEEP,
@@ -211,8 +221,8 @@ impl Tasks {
         }
     }
 
-    /// Removes the record of a member that has left its job. It moves to the archive if its parent is there. Returns
-    /// false if the record must stay.
+    /// Removes the record of a task that has left its job. `parent` is the workflow that owns the job, if there is one.
+    /// If that workflow is archived, the record moves to the archive, too. Returns false if the record must stay.
     pub(in crate::tasks) fn remove_member(&mut self, task: TaskId, parent: Option<TaskId>, pressure: Pressure) -> bool {
         match parent.and_then(|parent| self.archive.catalog.bundle_of(parent)).map(|bundle| bundle.term) {
             Some(term) => self.evict(task, Removal::Discard, Some(term), pressure),
@@ -220,12 +230,15 @@ impl Tasks {
         }
     }
 
-    /// Removes a record, and archives it unless its retention has ended. A child is retained as long as its parent.
-    /// Returns false if the record must stay.
+    /// Removes a record, and archives it unless its retention has ended. Returns false if the record must stay, because
+    /// a retention reason forbids a removal for this `cause`. `of_parent` is the retention of the task's archived
+    /// parent.
     fn evict(&mut self, task: TaskId, cause: Removal, of_parent: Option<Term>, pressure: Pressure) -> bool {
-        // Collect everything for the archive first, because the removal also drops the task's other data.
+        // Collect everything for the archive first, because the removal also drops the task's `rows`, such as its
+        // steps.
         let (stored, rows) = (self.records[&task].clone(), self.rows_of(task));
         let stage = stored.stage();
+        // True if a client has acknowledged that it has the result, and no dependent task pins the record.
         let is_acknowledged = self.acknowledged.may_evict(task, stage);
         let Some(record) = self.remove(task, cause) else { return false };
         let (term, ended) = (term_of(&record, of_parent), record.ended().expect("only an ended task is removed"));
@@ -237,8 +250,8 @@ impl Tasks {
             return true;
         }
 
-        // The idempotency key stays in memory. It may expire early if a client has acknowledged the result and memory
-        // is short.
+        // The idempotency key that the task still holds (`taken_key`) stays in memory. It may expire early if a client
+        // has acknowledged the result and memory is short.
         let may_free_key_early =
             is_acknowledged && record.taken_key().is_some_and(|key| self.lacks_room_for_key(key, pressure));
         self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);
@@ -300,15 +313,14 @@ impl Tasks {
 /// one.
 fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
     let keep_until = of_parent.map(|term| term.keep_until).or(record.expires_at()).expect("the task has ended");
-    // A member of a job without an archived parent is treated as if it had chosen its retention period. So it is
-    // deleted when that period ends, and does not outlive its job.
-    let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
-    // A retention period that the submitter has chosen sets `delete_by`, and the default period does not.
+    // A member of a job must not outlive its job. So unless it follows an archived parent, it is treated as if it had
+    // chosen its retention period, and is deleted when that period ends.
+    let may_outlive_keep = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
     match of_parent {
-        // A child shares its parent's term, unless only the child has chosen a period.
-        Some(term) if is_default || term.delete_by.is_some() => term,
-        None if is_default => Term { keep_until, delete_by: None },
-        // The task must be deleted soon after `keep_until`.
+        // A child shares its parent's term, except if the child needs a time of deletion and the parent has none.
+        Some(term) if may_outlive_keep || term.delete_by.is_some() => term,
+        None if may_outlive_keep => Term { keep_until, delete_by: None },
+        // The task must be deleted soon after `keep_until`, so `chosen` sets `delete_by`.
         _ => Term::chosen(keep_until, record.spec().keep),
     }
 }

@@ -1,18 +1,18 @@
 //! Lists and searches that include archived tasks.
 //!
-//! To build a page, the reader loads the first archived tasks of the range into a copy of the state, and runs the
-//! ordinary search on that copy. If it has loaded only the tasks up to t500, for example, it ends the list at t500,
-//! even if later tasks are in memory. So no page skips an archived task.
+//! Suppose that a client lists the tasks after t100, and that some of them are archived. The caller first answers the
+//! query from memory, and asks `needs_archive` if that answer may lack tasks. If so, it calls `answer`, which builds a
+//! page in three steps:
 //!
-//! The archive's index stores *runs* of consecutive ids that have the same stage and are in the same bundle, so a
-//! search can skip a whole run without reading its file. The stage and the bundle are in the run's `place`.
+//! 1. `load_matching` reads archived tasks, from t101 on, into the copy of the state that the `ArchiveReader` holds. It
+//!    stops when it has a full page, or has used up the reader's *budget*, which limits how much is read for one page.
+//! 2. The ordinary search runs on that copy, and so finds both the loaded tasks and the tasks in memory.
+//! 3. If step 1 has stopped at t500, `truncate_after` ends the page there, even if later tasks are in memory. So no
+//!    page skips an archived task. The page's cursor, `next`, tells the client to continue after t500.
 //!
-//! The `ArchiveReader` holds that copy of the state. It has a *budget* that limits how much it reads for one page:
-//! `has_read_enough` checks it, and `renew_budget` starts it afresh. The `Catalog` describes the archive's bundles, and
-//! contains the index. A *stage* is a task's state without its data, such as `Done`.
-//!
-//! The caller first answers a query from memory, and asks `needs_archive` if that is enough. If not, it calls `answer`,
-//! which builds each page with `load`, the ordinary search, and `truncate_after`.
+//! The `Catalog` describes the archive's bundles, and has an index of their tasks. The index stores *runs* of
+//! consecutive ids that are in the same bundle and have the same *stage*, which is a task's state without its data,
+//! such as `Done`. Both are in the run's `place`, so a search can skip a whole run without reading its file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -49,7 +49,7 @@ impl ArchiveListing {
     /// Returns true if a page that was built from memory may lack archived tasks.
     pub(super) fn needs_archive(&self, catalog: &Catalog, from_memory: &Answer) -> bool {
         let TaskSearch { filter, job, held, parent, .. } = &self.search;
-        // The tasks of a job and the held tasks are listed from memory only.
+        // The tasks of a job, and the tasks that are held after a restore or a recovery, are listed from memory only.
         if self.limit == 0 || job.is_some() || *held || matches!(from_memory, Answer::Refused(_)) {
             return false;
         }
@@ -72,6 +72,8 @@ impl ArchiveListing {
     /// the range, because the client would take an empty page for the end.
     pub(super) fn answer(mut self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         loop {
+            // The search returns a page as `Found`, with a cursor. A query without a cursor expects the plain list
+            // `Tasks`.
             match (self.page(reader)?, self.lacks_cursor) {
                 (Answer::Found { tasks, next: Some(last), .. }, true) if tasks.is_empty() => {
                     self.range = if self.is_forward() { TaskRange::After(last) } else { TaskRange::Before(Some(last)) };
@@ -91,7 +93,7 @@ impl ArchiveListing {
             // Load the candidates from the index, and run the ordinary search on the copy.
             let catalog = reader.state.catalog().clone();
             let runs = catalog.index.runs(id_range(*range, None)).filter(|run| self.may_match_run(&catalog, run));
-            let last_visited = self.load(reader, runs.flat_map(Run::ids))?;
+            let last_visited = self.load_matching(reader, runs.flat_map(Run::ids))?;
             return Ok(self.truncate_after(reader.state.tasks.find(search, *range, *limit), last_visited));
         };
 
@@ -100,7 +102,7 @@ impl ArchiveListing {
         reader.renew_budget();
         let wanted = id_range(*range, None);
         let children: Vec<TaskId> = reader.children.iter().copied().filter(|child| wanted.contains(child)).collect();
-        let last_visited = self.load(reader, children.iter().copied())?;
+        let last_visited = self.load_matching(reader, children.iter().copied())?;
         let records = children.iter().filter_map(|&child| Some((child, reader.state.tasks.records.get(&child)?)));
         let found =
             search.filter.search(records.filter(|(_, stored)| self.matches_record(&stored.record())), *range, *limit);
@@ -109,22 +111,23 @@ impl ArchiveListing {
 
     /// Visits these tasks in the direction of the range, and loads those that match the search, until a page is full
     /// or the reader's budget is used up. Returns the last visited task if it has stopped early, and `None` otherwise.
-    fn load(
+    fn load_matching(
         &self,
         reader: &mut ArchiveReader<'_>,
         mut tasks: impl DoubleEndedIterator<Item = TaskId>,
     ) -> Result<Option<TaskId>, Unavailable> {
-        let (mut last, mut found) = (None, 0);
+        let (mut last_visited, mut found) = (None, 0);
         while let Some(task) = if self.is_forward() { tasks.next() } else { tasks.next_back() } {
             if found >= page_len(self.limit) || reader.has_read_enough() {
-                return Ok(last);
+                return Ok(last_visited);
             }
             match reader.load(task, |record| self.matches_record(record)) {
                 Ok(is_loaded) => found += usize::from(is_loaded),
                 // If a file is missing, this page ends before it. It fails only if it has not visited any task yet.
-                Err(unavailable) => return last.map(Some).ok_or(unavailable),
+                Err(_) if last_visited.is_some() => return Ok(last_visited),
+                Err(unavailable) => return Err(unavailable),
             }
-            last = Some(task);
+            last_visited = Some(task);
         }
         Ok(None)
     }
@@ -134,6 +137,7 @@ impl ArchiveListing {
         let (Answer::Found { mut tasks, tenants, next }, Some(end)) = (found.clone(), end) else { return found };
         let covered = id_range(self.range, Some(end));
         tasks.retain(|task| covered.contains(&task.id));
+        // `tenants` has the tenant of each listed task, for clients of earlier releases.
         let tenants: BTreeMap<_, _> = tenants.into_iter().filter(|(task, _)| covered.contains(task)).collect();
         Answer::Found { tasks, tenants, next: next.filter(|next| covered.contains(next)).or(Some(end)) }
     }

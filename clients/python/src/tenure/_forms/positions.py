@@ -77,12 +77,17 @@ def claim_held_classes(values: Iterable[AnnotatedValue], claims: Claims) -> None
     """Add to the claims which arguments and fields hold the classes that :func:`claim_positions` has listed."""
     claimed = {*claims.get("enums", ()), *claims.get("tuples", ())}
     for key, classes, value in values:
-        for cls in (it for it in classes if name_of(it) in claimed):
+        for cls in classes:
+            if name_of(cls) not in claimed:
+                continue
             # `parts_of` yields the value and everything that is nested in it, such as the items of a list.
-            if parts := [part for part in parts_of(value) if isinstance(part, cls)]:
-                held = claims.setdefault("places", {}).setdefault(key, {})
-                members = (name for part in parts if isinstance(part, Enum) for name in _numbered(part))
-                held[name_of(cls)] = sorted({*held.get(name_of(cls), ()), *members})
+            instances = [part for part in parts_of(value) if isinstance(part, cls)]
+            if not instances:
+                continue
+            # An enum is listed with the names of the members that occur here, and a named tuple with an empty list.
+            held = claims.setdefault("places", {}).setdefault(key, {})
+            members = (name for part in instances if isinstance(part, Enum) for name in _numbered(part))
+            held[name_of(cls)] = sorted({*held.get(name_of(cls), ()), *members})
 
 
 def check_held_classes(values: Iterable[AnnotatedValue], claims: Claims, remarks: Remarks) -> None:
@@ -95,8 +100,11 @@ def check_held_classes(values: Iterable[AnnotatedValue], claims: Claims, remarks
         for name in sorted(held.keys() - {*map(name_of, classes)}):
             others = [cls for cls in classes if name_of(cls) not in held]
             if name in enums:
+                # Compare only the members that were sent in this argument or field.
                 claim = enums[name].copy()
-                claim["members"] = {it: number for it, number in claim["members"].items() if it in held[name]}
+                claim["members"] = {
+                    member: number for member, number in claim["members"].items() if member in held[name]
+                }
                 _check_any(_check_enum, claim, _closest(others, claim["members"], _members_of), remarks)
             elif name in tuples:
                 _check_any(_check_tuple, tuples[name], _closest(others, tuples[name]["fields"], _fields_of), remarks)
@@ -126,32 +134,40 @@ def _may_differ_at_receiver(cls: type, annotated: Collection[type]) -> bool:
     """Return true if the receiver may have another version of a class. The standard library keeps its numbers."""
     if cls.__module__.partition(".")[0] in getattr(sys, "stdlib_module_names", ()):
         return False
+    # The receiver can find its version only through an annotation, or by the name of the class.
     return cls in annotated or imported_class(name_of(cls)) is cls
 
 
 def _counterparts(
-    name: str,
-    names: Collection[str],
+    class_name: str,
+    sent_names: Collection[str],
     is_annotated: bool,
     annotated: Collection[type],
     claimed: Collection[str],
     names_of: Callable[[Any], Collection[str]],
 ) -> list[type]:
-    """Return the classes of this process that may be the caller's class ``name``, perhaps moved or renamed.
+    """Return the classes of this process that may be the caller's class ``class_name``, such as ``app:Color``.
 
-    ``names`` are the members or fields in the caller's claim, and ``names_of`` returns them for a class of this
-    process. ``claimed`` has all classes that the caller has named. A class counts as renamed if the caller has not
-    named it, and it shares one of the ``names``.
+    ``sent_names`` are the members or fields in the caller's claim. ``names_of`` returns the members or fields of a
+    class of this process, and nothing for a class of another sort. ``claimed`` has all classes that the caller has
+    named.
     """
     candidates = [cls for cls in annotated if names_of(cls)]
-    # Prefer a class with the same full name, then one that has only changed its module, and then a renamed one.
-    if same := [cls for cls in candidates if name_of(cls) == name]:
+    # Prefer a class with the same full name, even if no annotation leads to it.
+    if same := [cls for cls in candidates if name_of(cls) == class_name]:
         return same
-    if (own := imported_class(name)) and names_of(own):
+    if (own := imported_class(class_name)) and names_of(own):
         return [own]
-    moved = [cls for cls in candidates if cls.__qualname__ == name.partition(":")[2]]
-    renamed = (cls for cls in candidates if name_of(cls) not in claimed and not {*names}.isdisjoint(names_of(cls)))
-    return moved or ([*renamed] if is_annotated else [])
+
+    # The class may have moved to another module.
+    if moved := [cls for cls in candidates if cls.__qualname__ == class_name.partition(":")[2]]:
+        return moved
+
+    # Or it may have been renamed: the caller does not name the new class, but the two share a member or a field. That
+    # guess needs the caller's class to have been annotated, as all candidates are.
+    if not is_annotated:
+        return []
+    return [cls for cls in candidates if name_of(cls) not in claimed and not {*sent_names}.isdisjoint(names_of(cls))]
 
 
 def _check_any(check: Callable[[Any, Any], Remarks], claim: object, classes: list[type], remarks: Remarks) -> None:
