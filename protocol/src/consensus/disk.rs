@@ -5,8 +5,15 @@
 //!
 //! For example, a follower receives entries. `append_entry` adds them to the batch, and `log_pending` returns the
 //! number of the batch for which the acknowledgement must wait. When the store has written it, `on_persisted` records
-//! that the entries are durable. `seq` is always the number of a batch, and `hard_seq` is the last batch that changed
-//! the epoch or the vote.
+//! that the entries are durable.
+//!
+//! The methods use these fields of `Consensus`:
+//!
+//! * `seq`, `durable_seq` and `hard_seq` are the numbers of the newest batch, of the newest durable batch, and of the
+//!   last batch that changed the epoch or the vote (`hard`).
+//! * `pending` has the batches that are not durable yet, and `unsaved` is the size of their commands in bytes.
+//! * `confs` has the configurations (sets of voters and learners) in the log, each with the index of its entry.
+//! * On a leader, `peers` has the followers. `peer.matched` is the last index that a follower is known to hold.
 //!
 //! # Invariants
 //!
@@ -38,6 +45,7 @@ pub(super) struct PendingBatch {
 impl Consensus {
     /// Creates a batch for data outside of consensus, with a number from the same counter. Returns that number.
     pub fn persist(&mut self, now: Nanos, effects: &mut Vec<Effect>, fill: impl FnOnce(&mut Persist)) -> u64 {
+        // This call is a step of its own, which `begin` and `finish` enclose.
         self.begin(now);
         fill(self.batch(effects));
         self.finish(effects);
@@ -47,14 +55,14 @@ impl Consensus {
     /// Returns the batch of this step, and creates it if necessary. A step has at most one batch.
     pub(super) fn batch<'a>(&mut self, effects: &'a mut Vec<Effect>) -> &'a mut Persist {
         // `open` is the index in `effects` of the batch that this step has already created.
-        let place = self.open.unwrap_or_else(|| {
+        let position = self.open.unwrap_or_else(|| {
             self.seq += 1;
             self.pending.push_back(PendingBatch { seq: self.seq, at: self.now, last: Index(0), bytes: 0 });
             effects.push(Effect::Persist(Persist { seq: self.seq, ..Persist::default() }));
             effects.len() - 1
         });
-        self.open = Some(place);
-        match &mut effects[place] {
+        self.open = Some(position);
+        match &mut effects[position] {
             Effect::Persist(batch) => batch,
             other => unreachable!("the open batch stays where it was put, found {other:?}"),
         }
@@ -77,7 +85,7 @@ impl Consensus {
         if let Payload::Config(conf) = &entry.payload {
             self.confs.push((entry.id.index, conf.clone()));
         }
-        let is_change = matches!(entry.payload, Payload::Config(_));
+        let is_new_configuration = matches!(entry.payload, Payload::Config(_));
         let bytes = entry.payload.command_bytes();
         self.batch(effects).append.push(entry.clone());
         let batch = self.pending.back_mut().expect("the batch was just opened");
@@ -85,7 +93,8 @@ impl Consensus {
         batch.bytes += bytes;
         self.unsaved += bytes;
         self.log.push(entry);
-        if is_change && self.role == Role::Leader {
+        if is_new_configuration && self.role == Role::Leader {
+            // Begin to replicate to the added nodes, and stop replicating to the removed ones.
             self.adjust_peers();
         }
     }
@@ -116,8 +125,8 @@ impl Consensus {
                 self.on_vote_durable(self.now.since(done.at));
             }
         }
-        // On a leader, `took` is the time from which a follower counts as lagging behind the leader's disk. A follower
-        // that was up to date can lag only from this moment on, because further entries have just become durable.
+        // A leader measures for how long each follower has lagged behind the leader's own disk, counting from `took`. A
+        // follower that had all durable entries until this moment has not lagged yet, so its count starts here.
         self.peers.iter_mut().filter(|peer| peer.matched >= durable_before).for_each(|peer| peer.took = self.now);
         self.durable_seq = self.durable_seq.max(seq.min(self.seq));
 

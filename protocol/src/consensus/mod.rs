@@ -13,7 +13,12 @@
 //! from a leader *promises* to help no other node get elected for a short time, and the leader's lease rests on these
 //! promises. `is_on(Bug::…)` is true only in tests that inject a bug.
 //!
-//! Each step calls `begin`, then the handler of its input in one of the modules below, and then `finish`.
+//! For example, a leader handles a write in two steps or more. `Input::Propose` appends the entry, and returns the
+//! effects that write it to disk and send it to the followers. When `Input::Persisted` and the followers' messages show
+//! that a quorum has the entry, that step returns `Effect::Apply`.
+//!
+//! This file has the state of the core, `step` and the accessors. Each step calls `begin`, then the handler of its
+//! input in one of the modules below, and then `finish`.
 //!
 //! # Invariants
 //!
@@ -134,7 +139,7 @@ pub struct Consensus {
     snapshot: Option<SnapMeta>,
     /// A snapshot that is being installed, until that is durable.
     installing: Option<Installing>,
-    /// The leader that last announced its snapshot, its epoch, and the time of that message by the leader's clock.
+    /// The last offer of a snapshot to this node: the leader that sent it, its epoch, and the time by its clock.
     fetching: Option<(NodeId, Epoch, Nanos)>,
 
     role: Role,
@@ -144,20 +149,22 @@ pub struct Consensus {
     boot: Option<Nanos>,
     /// The time of the last message from a leader of this epoch, and that leader.
     contact: Option<(Nanos, NodeId)>,
-    /// The last leader is probably dead, so this node may help with an election as soon as its promise has ended. Reset
-    /// by the next message of a leader (F4).
+    /// True if the last leader is probably dead. This node then helps with an election as soon as its promise has
+    /// ended, without waiting any longer for that leader. Reset by the next message of a leader (F4).
     waived: bool,
     /// The time at which this node starts an election, unless it hears from a leader before.
     deadline: Nanos,
     /// The additional time that an election gets because votes are slow to become durable (E12). Reset when a leader is
     /// known.
     election_grace: Duration,
-    /// The index of a configuration in which this node has no place, according to a leader (C6).
+    /// The index of a configuration that does not include this node, according to a leader. If it is newer than all
+    /// configurations in `confs`, this node has been removed (`is_dismissed`, C6).
     excluded_at: Index,
     /// The responses in the current election or pre-vote. True means that the voter has granted its vote.
     votes: Vec<(NodeId, bool)>,
-    /// The epoch and the index that a log's last entry must both reach for this node to vote for it (E10). They are set
-    /// while this node lacks entries that a leader has called committed, and are zero otherwise.
+    /// Normally, a node votes for a candidate whose log is at least as recent as its own. That is too weak while this
+    /// node lacks entries that a leader has called committed. A candidate's last entry must then also reach this epoch
+    /// and this index (E10). Both are zero otherwise.
     required: LogId,
 
     /// Linearizable reads for which this node asks the leader.
@@ -186,7 +193,8 @@ pub struct Consensus {
     unwilling: Option<(Epoch, NodeId)>,
     /// A leadership transfer has begun in this epoch, so its lease has ended permanently (L4).
     is_lease_off: bool,
-    /// The master of this epoch was asked to stop and has not answered.
+    /// A leadership transfer has asked this node's master, the state machine that assigns tasks, to stop. True until
+    /// `Input::Surrendered` confirms that it has.
     owes_surrender: bool,
     /// The index of the newest configuration whose removed nodes were told of their removal.
     told_leavers: Index,
@@ -206,6 +214,7 @@ impl Consensus {
     #[must_use]
     pub fn new(config: Config, durable: Durable, now: Nanos) -> Self {
         let Durable { genesis, hard_state, snapshot, base, entries, commit_hint, .. } = durable;
+        // `entries` are the stored entries after `base`. The log may begin before the end of the snapshot.
         let snapshot = snapshot.map(|snapshot| snapshot.meta);
         let snapshot_end = snapshot.as_ref().map_or(base, |meta| meta.last);
         let log = Log::after(base, snapshot.as_ref().map_or(ClusterTime(0), |meta| meta.time), entries);
@@ -276,6 +285,7 @@ impl Consensus {
         };
         // A sole voter may start an election immediately. Any other node waits for a random timeout first.
         if !core.is_alone() {
+            // Before its restart, a member of a cluster may have made a promise that it must still keep.
             core.boot = core.is_founded().then_some(now);
             core.deadline = core.draw_deadline();
         }
@@ -323,6 +333,8 @@ impl Consensus {
     /// Handles one input and adds everything that follows from it to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Vec<Effect>) {
         self.begin(now);
+        // Timeouts come before the input: a leader steps down if it has lost its quorum, and gives up a leadership
+        // transfer that has taken too long.
         self.check_leadership(effects);
         self.check_transfer(effects);
         match input {

@@ -12,8 +12,9 @@
 //! 2. A node that has no cluster answers `Clean`, and thereby promises to accept no lower ballot (`promised`). If it
 //!    has promised a higher ballot, it answers `Promised`, and the founder is *outbid*. If it has a cluster, it answers
 //!    `Member`.
-//! 3. The founder sends its `proposal` for the genesis, the initial state of the cluster. A node that accepts it stores
-//!    it in `genesis`, and the founder lists that node in `confirmed`.
+//! 3. The founder sends its `proposal` for the genesis, the initial state of the cluster, in the message `Genesis`. A
+//!    node that accepts it stores it in `genesis` and answers `GenesisReply`, and the founder lists that node in
+//!    `confirmed`. The founder accepts its own proposal last, when that makes a majority.
 //!
 //! There are three addresses, and a founder tries at most twice. At any time, a new node without any data may replace
 //! the node at one of the addresses. The old node continues with what it knows. The search checks two properties of
@@ -53,8 +54,8 @@ struct SearchBounds {
     replacements: u8,
     /// The number of attempts of a founder.
     rounds: u64,
-    /// True if the second property is checked, too. It is not guaranteed if more nodes are replaced than the rule
-    /// allows.
+    /// True if the second property, that a cluster is created, is checked too. The bootstrap guarantees it only if
+    /// fewer than a majority of the nodes are replaced.
     checks_progress: bool,
     /// The deliberate bug that is switched on.
     bug: Option<Bug>,
@@ -229,6 +230,8 @@ impl SearchState {
 
         // A request is spent only if it cannot change its receiver, and if the reply cannot change its sender either.
         match &wire.message {
+            // A request for a promise matters if the receiver would promise more than it has, if the sender still
+            // collects promises for this ballot, or if a refusal could tell the sender that it is outbid.
             Message::Found { ballot, .. } => {
                 let has_no_genesis = receiver.genesis.is_none();
                 let raises_promise = has_no_genesis && *ballot > receiver.promised;
@@ -236,6 +239,8 @@ impl SearchState {
                     || awaits_promises(sender, *ballot)
                     || (has_no_genesis && may_be_outbid(sender, *ballot)))
             }
+            // An answer matters while the founder collects promises for its ballot, unless it has counted this one
+            // already. A refusal may also matter later.
             Message::FoundReply { ballot, answer } => match answer {
                 FoundAnswer::Clean(node) => {
                     !receiver.bid.as_ref().is_some_and(|bid| bid.ballot == *ballot && !bid.clean.contains(node))
@@ -243,6 +248,8 @@ impl SearchState {
                 FoundAnswer::Promised(_) => !awaits_promises(receiver, *ballot) && !may_be_outbid(receiver, *ballot),
                 FoundAnswer::Member { .. } | FoundAnswer::Mismatch { .. } => !awaits_promises(receiver, *ballot),
             },
+            // A receiver that has a genesis only repeats its confirmation. Any other receiver accepts this genesis, or
+            // refuses it and may thereby tell the sender that it is outbid.
             Message::Genesis(genesis) => match &receiver.genesis {
                 Some(_) => !counts_acceptances(sender),
                 None => {
@@ -372,7 +379,7 @@ impl AddressNames {
 
     fn genesis(&self, genesis: Option<&Genesis>) -> Vec<u8> {
         let Some(Genesis { cluster, ballot, voters, .. }) = genesis else { return vec![0xff] };
-        // The identity consists of the founder and the round.
+        // In this search, the last two bytes of a cluster's id are its founder and the round (see `fresh`).
         let [.., founder, round] = cluster.0.to_be_bytes();
         let names = [self.node(NodeId(founder.into())), round];
         [&names[..], &self.ballot(*ballot), &self.set(voters)].concat()
@@ -424,7 +431,7 @@ fn cluster(node: &Founding) -> Option<ClusterId> {
 
 /// Returns a node with this id and an empty disk.
 fn fresh(node: u64) -> Founding {
-    // The last byte is reserved for the round.
+    // The id of a cluster that this node creates is the node's id, followed by one byte that is left for the round.
     let config = Config { node: NodeId(node), cluster: ClusterId(u128::from(node) << 8), ..config(node, ADDRESSES) };
     Founding::new(config, &Durable::fresh(NodeId(node), Incarnation(1)), Nanos(0))
 }

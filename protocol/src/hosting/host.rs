@@ -16,8 +16,10 @@
 //! 4. The log accepts or refuses each report. This *verdict* ends the batch (`on_verdict`).
 //!
 //! If the batch is older than the grant, an earlier host may have tried it and crashed. So this host first *announces*
-//! the batch to the log, and runs it only when that is accepted. If two hosts have ended while its first message
-//! waited, the batch is a *suspect*: that message may have crashed them. Suspects run one at a time.
+//! the batch to the log, and runs it only when that is accepted. The announcements let the cluster detect a message
+//! that crashes every host that runs it. If two hosts have died while the batch's first message was waiting, the
+//! cluster marks the batch as a *suspect*. A host runs only one suspect at a time, so that a further crash shows which
+//! message is responsible.
 //!
 //! # Singletons
 //!
@@ -76,7 +78,8 @@ pub struct ActorHost {
     /// The suspect batches among them. Only the first has begun, so that a crash of this process is not blamed on the
     /// others.
     suspects: VecDeque<BatchId>,
-    /// The durable actors with a batch that is announced or runs, each with the batch that must wait for it.
+    /// The keys of the durable actors that have an announced or running batch. The value is the actor's next batch, if
+    /// that has already arrived and must wait.
     busy: BTreeMap<Arc<str>, Option<MessageBatch>>,
     /// The grants whose release is in flight while some of their turns still run. The reports of these turns wait here
     /// until the release is answered.
@@ -314,6 +317,7 @@ impl ActorHost {
         let is_singleton = self.is_singleton();
         let Some(HostedBatch::Announced(batch)) = self.batches.get_mut(&id) else { return };
         batch.messages.truncate(self.capacity);
+        // `Take` removes a singleton's messages up to the last one. `Begin` only announces a durable actor's batch.
         let last = batch.messages.last().filter(|_| is_singleton);
         let work = last.map_or(HostWork::Begin, |last| HostWork::Take(last.id));
         self.unsent.push_back(HostReport { key: batch.key.clone(), fence, stamp, work });
@@ -365,9 +369,12 @@ impl ActorHost {
     fn on_verdict(&mut self, id @ (fence, stamp): BatchId, is_accepted: bool) {
         match self.batches.remove(&id) {
             Some(HostedBatch::Announced(batch)) if is_accepted => return self.run(batch),
+            // The announcement was refused, so the batch is dropped and its actor is free for the next one.
             Some(HostedBatch::Announced(batch)) => self.on_idle(&batch.key),
-            // A report about no batch, such as a release, is answered. The reports that waited for it may be sent.
+            // This verdict is about no batch. If it answers a release, the reports of the holdovers, which have waited
+            // in `releasing`, may be sent.
             None if stamp == NO_STAMP => self.unsent.extend(self.releasing.remove(&fence).into_iter().flatten()),
+            // The results of the batch's turns were accepted or refused. Either way, the batch has ended.
             _ => {}
         }
         if self.suspects.pop_front_if(|first| *first == id).is_some()
@@ -410,6 +417,8 @@ impl ActorHost {
             {
                 grant.stage = GrantStage::Released;
                 self.releasing.insert(fence, Vec::new());
+                // The release lists the holdovers. Every report needs an actor's key, so this one takes the first of
+                // them.
                 let key = running[0].0.clone();
                 self.unsent.push_back(HostReport { key, fence, stamp: NO_STAMP, work: HostWork::Release(running) });
             }
@@ -453,6 +462,7 @@ impl ActorHost {
             return;
         }
         self.is_fetching = true;
+        // `known` and `after` say which grants and batches this host has seen, so that it gets only newer ones.
         self.orders.push_back(HostOrder::Fetch(Fetch {
             kind: self.kind.clone(),
             session: self.session,

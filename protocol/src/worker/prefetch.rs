@@ -3,19 +3,21 @@
 //!
 //! A short task takes less time than the commit that refills its slot. Suppose that a worker with 4 slots finishes 40
 //! tasks in one [`WINDOW`]. That number is its *pace*. Its node then asks the master for 32 attempts beyond the slots,
-//! which is the pace rounded down to a power of two, so that the next attempt is ready when a slot becomes free.
+//! so that the next attempt is ready when a slot becomes free. This number is the *size* of the prefetch: the pace,
+//! rounded down to a power of two.
 //!
 //! These attempts stay at the node, which therefore knows that they have not begun. An attempt that gets no slot soon
 //! is *recalled*: it goes back to the master, so that another worker can run it.
 //!
-//! `on_result` and `on_time` measure the pace, and `queue` and `take_recall` time the recalls.
+//! `on_result` raises the size as soon as the current window has enough results, and `on_time` lowers it at the end of
+//! a slow window. `queue` and `take_recall` time the recalls. An attempt is identified by its fencing token (`Fence`).
 //!
 //! # Invariants
 //!
 //! * An attempt beyond the slots is recalled after [`PREFETCH_WAIT`], or when a handler begins to wait for another task
 //!   and lends its slot, which pauses the prefetching.
-//! * The *size*, the number of further attempts, is zero or a power of two, and falls only when the pace has halved. So
-//!   the worker rarely has to announce a new offer.
+//! * The size is zero or a power of two, and falls only when the pace has halved. The size is part of the worker's
+//!   offer to the master, so the worker rarely has to announce a new offer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,10 +32,11 @@ pub(super) struct Prefetch {
     /// worker has allowed prefetching.
     counts_from: Option<Nanos>,
     /// The period in which the pace is being measured, if there is one.
-    window: Option<BusyPeriod>,
+    window: Option<PaceWindow>,
     /// The number of attempts that the worker asks for beyond its slots.
     size: u32,
-    /// The time until which a grant may still be based on an offer that allowed prefetching.
+    /// The time until which the master may still send attempts beyond the slots, because it may not know yet that the
+    /// size has fallen to zero.
     expected_until: Option<Nanos>,
     /// The attempts that came without a free slot and have not ended, each with the time of its recall.
     queued: VecDeque<(Nanos, Fence)>,
@@ -42,7 +45,7 @@ pub(super) struct Prefetch {
 /// One `WINDOW` in which results are counted. The first one begins with a result while all slots are taken, and others
 /// follow for as long as the size is above zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct BusyPeriod {
+struct PaceWindow {
     end: Nanos,
     results: u32,
 }
@@ -65,8 +68,9 @@ impl Prefetch {
     /// Counts a successful attempt, and raises the size if the pace allows it. `running` is the number of the worker's
     /// attempts, including this one.
     pub(super) fn on_result(&mut self, now: Nanos, running: usize, slots: u32) {
+        // Prefetching helps only a worker whose slots are all taken, so only such a worker begins to measure its pace.
         if running >= slots as usize && self.counts_from.is_some_and(|from| from <= now) {
-            self.window.get_or_insert(BusyPeriod { end: now + WINDOW, results: 0 });
+            self.window.get_or_insert(PaceWindow { end: now + WINDOW, results: 0 });
         }
         if let Some(window) = &mut self.window {
             window.results += 1;
@@ -85,11 +89,12 @@ impl Prefetch {
         if ended.results <= self.size / 2 {
             self.size = ended.size(slots);
         }
-        self.window = (self.size > 0).then_some(BusyPeriod { end: now + WINDOW, results: 0 });
+        self.window = (self.size > 0).then_some(PaceWindow { end: now + WINDOW, results: 0 });
     }
 
     /// Stops prefetching for [`PAUSE`], because the present tasks do not suit it.
     pub(super) fn pause(&mut self, now: Nanos) {
+        // `None` stays, so that the end of a pause does not enable prefetching for a worker that has not allowed it.
         self.counts_from = self.counts_from.and(Some(now + PAUSE));
         (self.size, self.window) = (0, None);
     }
@@ -128,7 +133,7 @@ impl Prefetch {
     }
 }
 
-impl BusyPeriod {
+impl PaceWindow {
     /// Returns the size for this pace. It is zero unless there were at least `PREFETCH_MIN` results, and two per slot.
     fn size(self, slots: u32) -> u32 {
         let is_fast = self.results >= PREFETCH_MIN.max(slots.saturating_mul(2));

@@ -1,4 +1,13 @@
-//! Keys, their changes, and transactions.
+//! The HTTP endpoints of the key-value store: keys, their changes, and transactions.
+//!
+//! For example, `PUT /v1/kv/config/colour` writes a key, and `GET /v1/kv?prefix=config/&watch=true` streams the changes
+//! under a prefix. The file has the endpoints, then their query parameters, and then the JSON bodies.
+//!
+//! In `endpoints!`, `Endpoint<P, I, A>` gives the types of the path parameter, the request and the response. The block
+//! after an endpoint only adds details to the OpenAPI document, such as headers and further responses.
+//!
+//! Responses with a list have a type parameter for its items, so that the CLI can read each item as a `Document`, which
+//! also keeps the item's JSON for printing.
 
 use std::time::Duration;
 
@@ -57,6 +66,7 @@ pub const CHANGES: Endpoint<(), KeysQuery, KeyChanges> = LIST.answering();
 /// The header in which a watch or a new session names its cluster. The client sends it back in later requests.
 pub const CLUSTER_ID: &str = "x-cluster-id";
 
+/// Adds the headers and responses of a watch to the OpenAPI document, which a test generates.
 #[cfg(test)]
 fn watchable(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
@@ -93,9 +103,11 @@ query! {
         /// With `watch`: returns a single response instead of a stream, and waits at most this long for changes.
         wait: Option<Duration>,
     }
+    // These parameters have no meaning in the given query, so an invalid value is not an error.
     ignores |query| if query.watch { &["limit"] } else { &["from", "wait"] }
 }
 
+// These let a client read all pages: while a page has `more`, its last key becomes `after` of the next query.
 paged!(KeysQuery);
 rows!(Keys<Key> in keys, next |page, _| page.keys.last().filter(|_| page.more).map(|last| &*last.borrow().key));
 rows!(KeyChanges<KeyChange>);

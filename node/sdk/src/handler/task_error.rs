@@ -1,8 +1,15 @@
 //! The error with which a handler ends an attempt.
 //!
-//! It covers more than failures: the same type also pauses a task, suspends it at a step, or declines the attempt (see
-//! `RetryRequest`). Two of its fields classify it. `fault` is internal and decides whether steps are undone, while
-//! `cause` is shown to clients.
+//! A handler usually returns `TaskError::retry` or `TaskError::fatal`. But the library uses the same type whenever an
+//! attempt ends without a result: it also pauses a task, suspends it at a step, or declines the attempt. The field
+//! `next` says which of these the error asks for. The methods that are `doc(hidden)` are for Tenure's other crates.
+//!
+//! Two further fields classify the error, and are independent of each other despite their similar names:
+//!
+//! * `fault`, an `ErrorCause`, is internal. Suppose that a workflow has charged a card and then ends with an error. If
+//!   its work has failed, the charge should be undone. If the code has only a bug or exceeds one of Tenure's limits,
+//!   the task pauses instead, so that corrected code can continue it. `caused_by` sets this field.
+//! * `cause`, a `FailureCause`, tells clients why the task has failed. `because` sets this field.
 
 use std::any::Any;
 use std::fmt;
@@ -52,10 +59,10 @@ pub struct TaskError {
 pub(crate) enum ErrorCause {
     /// The work of the task has failed.
     Work,
-    /// A limit is exceeded, or a rule is broken.
+    /// The code has exceeded one of Tenure's limits or broken one of its rules, such as the rules for steps.
     Rule,
-    /// A limit is exceeded or a rule is broken after the code of a step has run. Each further attempt would run that
-    /// code again.
+    /// The code of a step has run, but its outcome cannot be stored. Each further attempt would run that code again, so
+    /// a task that pauses for this reason waits until a client resumes it.
     Outcome,
     /// The handler has panicked outside of steps, or its result cannot be sent.
     Bug,
@@ -109,6 +116,7 @@ impl TaskError {
     #[must_use]
     pub fn pause(why: impl Into<String>) -> Self {
         let why: String = why.into();
+        // The empty name means that no particular step has caused the pause.
         Self { next: RetryRequest::Resume(Box::new(Suspension::pause("", &why))), ..Self::retry(why) }
     }
 

@@ -1,19 +1,22 @@
 //! The hand-over: a node that is drained, removed or stopped gives each needed file to a staying voter or to the store,
 //! durably and in any size (O3 in `docs/internals/rules.md`).
 //!
-//! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
-//! node, or the output store, that has a second copy. An ordinary copy need not be durable yet, but with
-//! `Intent::Leave`, only a durable copy counts. The stages in `HandOverStage` run in their order, except that
-//! `ReadingDrains` runs again after `Giving`.
+//! Suppose that node A stores the output of a task, and an operator drains A in order to switch it off. The output is
+//! *needed*, which means that it must not be lost yet, so A's *ledger* lists it. The ledger also names each file's
+//! *partner*: the other node, or the output store, that has a second copy. Before A leaves, every needed file must have
+//! a partner whose copy is durable. `Intent::Leave` asks for such a copy, whereas an ordinary copy need not be durable
+//! yet.
 //!
-//! The hand-over is a `Procedure`, which performs no I/O itself. Each stage returns a request (`Next::Ask`) or starts
-//! another procedure (`Next::call`), and `resume` gets the response. "The drains" are the voters that an operator has
-//! drained, usually to switch them off. To *dismiss* a partner is to stop counting its copies, so that their files need
-//! a new partner.
+//! A *offers* its files, that is, it asks other nodes to take them, at most twice:
 //!
-//! Suppose that nodes A and B are drained at about the same time. A gives a file to B, but B has already finished its
-//! own hand-over, so both copies would be on nodes that leave. That is why A reads the drains again, and gives such
-//! files away a second time.
+//! 1. A reads "the drains", the list of drained voters, and offers each file that lacks a durable partner.
+//! 2. A reads the drains again. Suppose that it gave a file to B, and B was drained at about the same time and has
+//!    already finished its own hand-over. Both copies would then be on nodes that leave. So A *dismisses* B, which
+//!    means that it stops counting B's copies, and offers these files a second time.
+//!
+//! `HandOverStage` lists all stages in their order, and `resume` moves from one to the next. The hand-over is a
+//! `Procedure`, which performs no I/O itself. Each stage returns a request (`Next::Ask`) or starts another procedure
+//! (`Next::call`), and `resume` gets the response.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -71,6 +74,7 @@ impl Procedure for FileHandOver {
         // For a while from here on, new files get durable copies, too, because the machine may be switched off.
         cx.departure.last_hand_over = Some(cx.now);
         report_remaining(files_to_give(cx), 0, cx);
+        // Without files, the voters need not be read, and `resume` is called immediately.
         if cx.ledger.is_empty() { Next::Resume(Response::Done) } else { cx.read_voters() }
     }
 
@@ -104,6 +108,7 @@ impl Procedure for FileHandOver {
                 self.give_next_batch(cx)
             }
             HandOverStage::Giving => {
+                // A failed batch does not end the hand-over. Only the latest failure is remembered.
                 self.obstacle = response.into_failure().or(self.obstacle.take());
                 self.give_next_batch(cx)
             }
@@ -153,6 +158,8 @@ impl FileHandOver {
         }
     }
 
+    /// Continues after the last offer. If the sweep has failed, the ledger may lack needed files, so the disk is listed
+    /// to count them.
     fn count_remaining_files(&mut self, cx: &mut StepContext<'_>) -> Next {
         match self.sweep_failure {
             Some(_) => {

@@ -94,7 +94,7 @@ impl Tasks {
             }
             (record.expires_at(), record.is_replayable(self.version))
         });
-        // Updates the counts of the task's job.
+        // If the task is a member of a job, update the counts of that job.
         self.follow_member(id);
 
         if let Some(end) = end {
@@ -105,11 +105,11 @@ impl Tasks {
             self.plans.remove(id);
             self.close(id, end, is_replayable);
         } else if stage == TaskStage::Pending {
-            // Each attempt needs its own permits, so `permits.set_aside` frees the last attempt's permits, and `settle`
-            // lets the task queue for new ones. There are two exceptions. A stopping attempt still uses its permits
-            // (D14 in `docs/internals/rules.md`). And if the task could not use permits, for example because it sleeps
-            // (`is_set_aside`), `settle` frees them itself.
-            if !self.stopping.has(id) && !self.is_set_aside(id) {
+            // Each attempt needs its own permits, so the last attempt's permits are freed, and `settle` lets the task
+            // queue for new ones. A stopping attempt still uses its permits (D14 in `docs/internals/rules.md`). And if
+            // the task could not use permits anyway, for example because it sleeps, `settle` frees them itself.
+            let must_free_permits = !self.stopping.has(id) && !self.is_set_aside(id);
+            if must_free_permits {
                 self.permits.set_aside(id);
             }
             self.settle(id);
@@ -144,7 +144,8 @@ impl Tasks {
             return self.permits.on_end(id, true);
         }
         self.free_record_and_followers(id, end);
-        self.permits.on_end(id, is_replayable || self.jobs.has(id));
+        let may_run_again = is_replayable || self.jobs.has(id);
+        self.permits.on_end(id, may_run_again);
     }
 
     /// Lets the record of a finished task expire at `end`, lets the tasks that wait for it continue, and releases the
@@ -172,10 +173,11 @@ impl Tasks {
 
     /// Adds a new or restored record, before any feature knows it. Returns false if its idempotency key was taken.
     pub(super) fn enter(&mut self, record: Record) -> bool {
-        // A replay is linked to its original, and can be found by the original's idempotency key.
+        // If the task is a replay, `join_line` lists it among the replays of the original task, and `add_alias` lets
+        // clients find it by the original's idempotency key.
         self.join_line(&record);
         self.lineages.add_alias(&record);
-        // The remaining indexes learn of the record, and the uploads that it uses are kept for it.
+        // Update the index of failed hook tasks, and keep the uploads that the task uses from being removed.
         self.dead_hooks.note(&record);
         self.uploads.hold(record.options.uploads());
         self.queues.enter(&record);

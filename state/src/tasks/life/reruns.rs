@@ -67,20 +67,21 @@ impl Tasks {
     }
 
     /// Refuses the replays of a submission that cannot take the place of their dead tasks. A member of a job cannot be
-    /// replaced while it is closing, or while one of its attempts may still run.
+    /// replaced while it is closing, or while one of its attempts may still run. The second item of each pair in
+    /// `replayed` is the dead task.
     pub(super) fn check_replays(&self, replayed: &[(u32, TaskId)]) -> Result<(), Refused> {
         replayed.iter().try_for_each(|&(_, dead)| self.check_independent(dead))?;
         require(!replayed.iter().any(|&(_, dead)| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
     }
 
     /// Refuses to replay a child, because its parent handles its outcome, or a task that is still closing. Also refuses
-    /// a replay while a task that a signal has started for the same key is unfinished (W24 in
-    /// `docs/internals/rules.md`).
+    /// a task that has a *rival* (W24 in `docs/internals/rules.md`). For example, the task of a customer has failed,
+    /// and a later signal-with-start has started a new task with the same key. A replay would give that key two
+    /// unfinished tasks.
     pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
         // The last argument of `require` is the id of the task that the refusal names.
         let parent = self.parent_of_dead(dead);
         require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
-        // The rival is that other task with the same key.
         let rival = self.rival_of(dead);
         require(rival.is_none(), RefusalCode::REPLAYED_RIVAL, rival.unwrap_or_default().0)?;
         require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
@@ -107,9 +108,10 @@ impl Tasks {
         if self.version >= Version::V9 {
             options.origin = Some(Box::new(self.origin_of(old)));
         } else if spec.once_key.is_some() {
-            // Up to version 8, the record of a replay is the only sign that its dead task was replayed. If `old` is a
-            // replay that was purged, its record would expire immediately. `revive_purged` gives it the retention
-            // period of its dead task, and the new task gets that period, too.
+            // Up to version 8, the record of a replay is the only sign that its dead task was replayed. Suppose that
+            // `old` is a replay that an operator has *purged*, which cancels it and sets its retention period to zero.
+            // Its record would expire immediately, and the sign would be lost. So `revive_purged` gives it the
+            // retention period of its dead task, and the new task gets that period, too.
             spec.keep = self.revive_purged(old).unwrap_or(spec.keep);
         }
 
@@ -140,8 +142,9 @@ impl Tasks {
     /// Returns the definition with which a finished task runs again. It has the task's limits, but no idempotency key,
     /// start time or deadline.
     ///
-    /// A replay and a retry keep different options. So each option has an `OptionOwner`, which says how long it
-    /// applies. The definition keeps the options whose owner lasts at least as long as `kept`.
+    /// A replay and a retry keep different options. Each option has an `OptionOwner`, which says how long it applies,
+    /// and the definition keeps the options that apply at least as long as `kept`. An option of the `Work` survives
+    /// both a replay and a retry, whereas an option of the `Submission` survives only a retry.
     pub(in crate::tasks) fn repetition_of(
         &self,
         old: TaskId,
@@ -195,9 +198,10 @@ impl Tasks {
                 return origin.clone();
             }
             first = Resumed { task, once_key: record.spec().once_key.clone() };
-            // Origins determine the order of replays. A task that was submitted anew, and ended while it still waited
-            // for other tasks (`unmet_of`), may depend on tasks that are younger than its predecessor. So it is its own
-            // origin.
+            // Dead tasks are replayed in the order of their origins, so that a task is replayed after the tasks that it
+            // waits for. Suppose that a client has submitted the work anew (no `replay_of`), and that this task ended
+            // while it still waited for other tasks (`unmet_of`). Those may be younger than its predecessor, whose
+            // origin would then sort before them. So this task is its own origin.
             if record.options().replay_of.is_none() && self.unmet_of(task).is_some() {
                 break;
             }

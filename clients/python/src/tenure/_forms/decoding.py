@@ -9,6 +9,10 @@ which names the type, and ``value``. For example, an ``Order(id=7)`` from the mo
 its method in ``_OF_CLASSES``. That method looks up the class (``_class``), decodes the attributes (``_fields``), and
 builds the instance. The constructor of a dataclass does not run again. A *model* is a class of pydantic.
 
+A model arrives in one of three ways: with the encoded values of its fields, as a string with pydantic's own JSON (both
+go to ``model``), or with a mixture of the two (``split_model``). Its *set* fields are the fields that the application
+has given explicitly, as opposed to those that have their defaults.
+
 A task may wait during a deployment, so this process may have another version of ``Order`` than the sender. The class
 may have moved, or its fields may differ. Fields that the sender lacks get their defaults. For the other differences,
 the decoder has two sources of information:
@@ -108,8 +112,8 @@ class _Decoder:
                 raise ValueError(f"`{attribute}` is not a field of `{name}`")
         # In a dataclass of pydantic, a renamed field may have its old name as an alias.
         if hasattr(cls, "__pydantic_fields__"):
-            own = models.field_names(cls, [*sent])
-            sent = {own[attribute]: item for attribute, item in sent.items()}
+            local_name = models.field_names(cls, [*sent])
+            sent = {local_name[attribute]: item for attribute, item in sent.items()}
         attributes = self._fields(cls, sent, given=sent, parsed={})
 
         # Fill in the fields that the sender lacks. If pydantic declares a field, it also supplies the default.
@@ -149,8 +153,10 @@ class _Decoder:
             if isinstance(state, str):
                 raise
             cls = self._class(name.partition("[")[0], shape, models.is_model)  # `Page[int]` may be in no module.
+
         if not isinstance(state, str):
             return self._model(cls, state, {})
+        # pydantic silently drops the fields that this process's class lacks, so warn about each of them.
         model = models.parsed(cls, state, set_fields)
         for owner, field in models.ignored_fields(model, state):
             self.remarks.append(f"`{owner}` has no field `{field}`, so its value is dropped")
@@ -169,11 +175,11 @@ class _Decoder:
         """
         data = entries_of(state["fields"])
         # Translate each sent name into this class's name for the field, which may have been renamed.
-        own = models.field_names(cls, [*data, *texts])
-        texts = {own[name]: text for name, text in texts.items()}
-        given = {own.get(name, name) for name in state["set"]}
+        local_name = models.field_names(cls, [*data, *texts])
+        texts = {local_name[name]: text for name, text in texts.items()}
+        given = {local_name.get(name, name) for name in state["set"]}
         # The fields in `texts` need only their names in `sent`, because pydantic decodes their values.
-        sent = {**{own[name]: item for name, item in data.items()}, **dict.fromkeys(texts)}
+        sent = {**{local_name[name]: item for name, item in data.items()}, **dict.fromkeys(texts)}
         fields = self._fields(cls, sent, given, models.parsed_fields(cls, texts))
         dropped = sent.keys() - fields
         return models.restored(cls, fields, given - dropped, self.value(state["private"], ANY))
@@ -205,6 +211,7 @@ class _Decoder:
     def _class(self, name: str, shape: Shape, is_wanted: Callable[[type], bool]) -> Any:
         """Return the class with a name such as ``shop:Order``. If it has moved, look among the classes of ``shape``."""
         module, _, path = name.partition(":")
+        # `find_class` also accepts a module that the sender calls `jobs` and this process `app.jobs`, or the reverse.
         found = exact_class(name) or find_class(name)
         if found is None and self._may_replace(name) and (found := successor(name, shape.classes)):
             self.remarks.append(f"`{path}` is not in `{module}`, so the class in `{found.__module__}` takes its place")

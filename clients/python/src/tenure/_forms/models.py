@@ -1,17 +1,23 @@
 """Encodes and restores the models of pydantic 2. This module never imports pydantic; only the application does.
 
-A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. That
-JSON has all fields, so the names of the *set* fields, which the application has given explicitly, travel beside it.
+Suppose that a task takes an ``Order``, which is a pydantic model. The worker should get an equal ``Order``, so the
+sender uses the first of these three forms that can carry it:
 
-If that JSON would change the model, for example by excluding a field, only the fields of unknown types travel as
-pydantic's JSON. Release 0.9.0 cannot read this form. If even that changes a field, as it does a ``SecretStr``, the
-application must register its type.
+1. The values of all fields, which Tenure encodes like any other values. They are not validated again. The sender calls
+   :func:`state_of`, and the receiver :func:`restored`.
+2. pydantic's JSON of the whole model, if Tenure cannot encode the type of a field, such as ``HttpUrl``. The receiver
+   validates it again (:func:`json_of` and :func:`parsed`).
+3. pydantic's JSON for only those fields, and values for the others, if the second form would change the model, for
+   example by excluding a field (:func:`split_state_of` and :func:`parsed_fields`). Release 0.9.0 cannot read this form.
 
-So there are three forms, each with a function for the sender and one for the receiver:
+If even the third form changes a field, as it does a ``SecretStr``, the application must register the field's type.
 
-* the values of all fields: :func:`state_of` and :func:`restored`
-* pydantic's JSON of the whole model: :func:`json_of` and :func:`parsed`
-* values for some fields and JSON for the others: :func:`split_state_of` and :func:`parsed_fields`
+pydantic also remembers which fields are *set*: given explicitly by the application, and not filled with a default. Its
+JSON has all fields and so loses this information. The names of the set fields therefore travel beside it.
+
+The other functions serve two purposes. :func:`field_names`, :func:`default_of` and :func:`ignored_fields` help a
+receiver whose version of the class has renamed, added or removed fields. :func:`error_args` and
+:func:`validation_error` take a ``ValidationError`` apart for storage, and rebuild it.
 """
 
 from __future__ import annotations
@@ -128,9 +134,11 @@ def set_fields_of(model: Any) -> list[Any]:
 def parsed(cls: Any, text: str, set_fields: Sequence[Any]) -> Any:
     """Return the model for the results of :func:`json_of` and :func:`set_fields_of`."""
     model, by_path = cls.model_validate_json(text), {tuple(path): names for path, names in set_fields}
-    for path, part in _models_in(model, ()) if by_path else ():
-        if path in by_path:
-            _mark_as_set(part, by_path[path])
+    if by_path:
+        # Parsing has marked every field as set. Correct that in each model that the sender has listed.
+        for path, part in _models_in(model, ()):
+            if path in by_path:
+                _mark_as_set(part, by_path[path])
     return with_stable_sets(model)
 
 
@@ -271,6 +279,7 @@ def _ignored_in(value: Any, data: Any) -> Iterator[tuple[str, str]]:
         parts = [(value.root, data)]
     elif is_model(type(value)) and isinstance(data, dict):
         declared, fields = type(value).model_fields.items(), fields_of(value)
+        # The JSON may name a field by one of its aliases.
         fields |= {
             alias: fields[name] for name, it in declared for alias in (it.alias, it.serialization_alias) if alias
         }

@@ -4,10 +4,18 @@ Each attempt calls the task's function from the top. When the function comes to 
 step's *record* here, to find out whether an earlier attempt has already stored its outcome. :class:`Store` is the
 interface to the place that keeps the records, and :class:`Records` is one attempt's copy of them.
 
+Suppose that the first attempt ran the steps ``reserve`` and ``charge``, and then its worker died. The second attempt
+uses :class:`Records` in this order:
+
+1. ``read`` loads both records.
+2. ``find`` returns each record when the function comes to that step, so the step's code does not run again.
+3. ``note`` adds the record of a new step, such as ``ship``, when the store has accepted it.
+
 A step is *reached* once the function has come to it. Its record can exist earlier, for example if a client has sent the
 signal of a wait in advance. ``record["is_reached"]`` comes from the cluster, and is true if any attempt has reached the
 step. A parameter called ``reached`` instead has only the names of the steps that the current attempt has reached. If
-the two differ, the code may have changed, and several methods of :class:`Records` serve to detect that.
+the second attempt never reaches ``charge``, the code may have changed. The methods from ``has_unreached`` to
+``stop_expecting`` find such steps, and the caller decides what to do about them.
 
 Parallel steps must finish in the same order in every attempt. So the cluster gives each finished step an *end number*,
 ``record["end_order"]``: if ``south`` ends before ``north``, they get 1 and 2. This is independent of
@@ -81,10 +89,10 @@ class Store(Protocol):
     def add_children(
         self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
-        """Submit the children that a step with ``submitted`` children lacks."""
+        """Submit the ``new`` children of a step that has already submitted ``submitted`` children."""
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
-        """Return the status of each child, with its input and headers. After the step's end, outputs are whole."""
+        """Return each child's status, input and headers. Outputs are complete once the step has ended."""
 
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
         """Submit a task that is independent of this one, with an idempotency key. Returns its id."""
@@ -93,7 +101,10 @@ class Store(Protocol):
         """Take back a wait for a signal. Unless it ``is_cancelled``, it keeps a signal that code has received."""
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
-        """Add losers to the race that a finished step has won. Returns false if the store cannot keep them."""
+        """Record that this finished step came before the ``losers`` in a wait for the first of several steps.
+
+        Returns false if the store cannot keep the losers.
+        """
 
     def undone_step(self, task: str, name: str) -> Record | None:
         """Return the step of another task that this task undoes."""
@@ -108,12 +119,16 @@ class Records:
         self._by_name: dict[str, Record] = {}
         # ``_reading`` is held for a whole read of the store, and ``_changing`` only while the fields below change.
         self._reading, self._changing = threading.Lock(), threading.Lock()
+
+        # What earlier attempts have done.
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
         self.earlier: list[Record] = []
         #: The steps in ``earlier`` and in ``reopened``: all that an earlier attempt or the replayed task has passed.
         self._passed: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
+
+        # The order in which steps have ended, in this attempt or an earlier one.
         #: The end numbers that this attempt knows, which are the values of ``orders`` below.
         self._end_numbers: set[int] = set()
         #: The end number of each finished step: its position in the order in which the steps ended. It is 0 for a step
@@ -121,7 +136,9 @@ class Records:
         self.orders: dict[str, int] = {}
         #: The highest end number up to which this attempt knows every ended step. With 1, 2 and 4 known, it is 2.
         self.complete_through = 0
-        #: True if the function may leave out stored steps although its code has not changed.
+
+        # Reasons why this attempt may take another path through the function than the earlier ones.
+        #: True if the attempt starts from a checkpoint, so it may leave out stored steps although its code is the same.
         self.has_checkpoint = attempt._checkpoint is not None
         #: The waits of earlier attempts that are open, or have a signal that no code has received.
         self.unreceived: frozenset[str] = frozenset()
@@ -133,6 +150,8 @@ class Records:
         self.former_children: Mapping[str, Mapping[str, Any]] = {}
         #: The *markers*: steps that the package itself stores to record that the code has changed.
         self.markers: tuple[Record, ...] = ()
+
+        # The state of this attempt's contact with the store.
         #: True once the steps of earlier attempts are loaded, or if the task has none.
         self.is_read = not state_of(attempt).steps.are_stored
         #: True if a response has said that an operator is draining the worker.
@@ -256,12 +275,13 @@ class Records:
         return any(self.orders.copy().values())  # A copy, because another thread may add a step.
 
     def last_before(self, marker: Record | None) -> Record | None:
-        """Return the step that earlier attempts have begun last, before a marker or at all."""
+        """Return the last step that earlier attempts have begun before ``marker``, or the very last without one."""
         return next((it for it in reversed(self.earlier) if marker is None or it["number"] < marker["number"]), None)
 
     def unreached(self, reached: Container[str], *, before: float) -> list[Record]:
         """Return the expected steps that are not ``reached`` and have an end number below ``before``, in that order."""
         with self._changing:
+            # Each item is `(end number, name)`. Drop the reached steps at the front, so that no later call visits them.
             while self._expected and self._expected[0][1] in reached:
                 self._expected.popleft()
             earlier = takewhile(lambda it: it[0] < before, self._expected)
@@ -310,6 +330,7 @@ def _is_marker(record: Record) -> bool:
 def check_name(name: object) -> None:
     """Refuse a name before the code of its step runs."""
     is_valid = isinstance(name, str) and 0 < len(name.encode("utf-8", "replace")) <= NAME_MAX
+    # `isprintable` is a fast path: a printable name needs no check of each character.
     if not is_valid or any(map(_is_control_or_surrogate, "" if str(name).isprintable() else str(name))):
         raise Mistake(f"the name of a step has 1 to {NAME_MAX} bytes of text without control characters, not {name!r}")
 
@@ -329,7 +350,10 @@ def check_kind(record: Record, kind: str) -> None:
 
 
 def blamed(name: str, kind: str) -> str:
-    """Return the step that a pause names: none for a signal, because naming it would mark its value as unreadable."""
+    """Return the step name to put into ``Suspended``.
+
+    It is empty for a wait for a signal, because the cluster would conclude that the signal's value is unreadable.
+    """
     return "" if kind == "signal" else name
 
 
@@ -352,7 +376,7 @@ def key_hash(key: str) -> str:
 
 
 def rerun(name: str) -> str:
-    """Return the remedy for the result of a child that the code cannot use."""
+    """Return the advice for an operator if the code cannot use the result of a child of the step ``name``."""
     command = f"`tenure task resume TASK --step {name} --rerun`"
     return f"run all its children again with {command}, which does not undo their first run"
 

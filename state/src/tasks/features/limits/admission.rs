@@ -1,16 +1,21 @@
 //! Connects task limits to the queues of the master.
 //!
-//! A task that names limits is hidden from the master until it is *admitted*, which means that it has a permit of each
-//! limit. So it takes no slot while it waits. When a permit becomes free, the same log entry admits the next task. Each
-//! command admits only a limited number of tasks, and later `Expire` commands admit the rest.
+//! Suppose that the limit `db` allows two concurrent tasks, and that a third task names it:
 //!
-//! Each limit has a *line*, the queue of the tasks that wait for its permits. The module `permits` keeps these lines,
-//! and decides which task is next. This file has the methods of `Tasks` that call it.
+//! 1. `add_limits` puts the task into the *line* of `db`, the queue of the tasks that wait for its permits. The master
+//!    does not see the task, so it takes no slot while it waits.
+//! 2. One of the two running tasks finishes. In the same log entry, `admit` gives the free permit to the third task. A
+//!    task that has a permit of each of its limits is *admitted*.
+//! 3. `Tasks::settle`, which is called whenever a task has gained or lost its permits, puts the task into the master's
+//!    queues.
 //!
-//! After a task has gained or lost its permits, `Tasks::settle` puts it into the master's queues or takes it out of
-//! them. The parameter `step` is the context of the command that is being applied, with its time and the changes that
-//! it reports to the master. A task's `one_per` key is an implicit limit, under which only one task with that key runs
-//! at a time. The `restore_` methods rebuild the limits from a snapshot.
+//! Each command admits only a limited number of tasks, and the master's later `Expire` commands admit the rest.
+//!
+//! The module `permits` keeps the lines, and decides which task is next. This file has the methods of `Tasks` that call
+//! it, and the `restore_` methods, which rebuild the limits from a snapshot. The parameter `step` is the context of the
+//! command that is being applied, with its time and the changes that it reports to the master.
+//!
+//! A task's `one_per` key is an implicit limit, under which only one task with that key runs at a time.
 
 use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
@@ -72,7 +77,9 @@ impl Tasks {
             if self.version < Version::V4 { MAX_EXPIRED_PER_COMMAND } else { tasks_max.min(MAX_EXPIRED_PER_COMMAND) };
         for _ in 0..tasks_max {
             // Each round does one thing. Events that are due come first, such as the end of a rate's window. Then
-            // permits are taken back or given out. Last, a task that needs several limits and is stalled moves on.
+            // permits are taken back (`recall_next`) or given out. Last comes a *stalled* task, which needs several
+            // limits and cannot get a permit of each: `move_stalled` rearranges how it waits, so that it neither blocks
+            // the other lines nor starves.
             if self.permits.advance(step.time) {
                 continue;
             }
@@ -98,6 +105,7 @@ impl Tasks {
     /// Takes the permits for a task on standby that is about to be granted. If they are in use, the grant is refused,
     /// and the task waits for the next free permits.
     pub(in crate::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
+        // These tasks have to wait for permits again. They include `id` itself if it could not take its permits.
         let back_in_line = self.permits.end_standby(id);
         for &task in &back_in_line {
             self.settle(task);
@@ -108,7 +116,7 @@ impl Tasks {
         if back_in_line.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
     }
 
-    /// Holds a new task back until it has the permits that it needs. Its plan was added before.
+    /// Holds a new task back until it has the permits that it needs. The caller has already added its plan.
     pub(in crate::tasks) fn add_limits(&mut self, id: TaskId, limits: &TaskLimits, priority: i32) {
         if limits.is_empty() {
             return;
@@ -133,13 +141,17 @@ impl Tasks {
         task: LimitedTask,
         seat: Option<PermitSeat>,
     ) -> bool {
-        // A task is *set aside* if it must neither have permits nor wait for them, because it could not use them.
+        // A task is *set aside* if it could not use permits, and so must neither have them nor wait for them. It
+        // sleeps, or waits for its plan or for an operator.
         let is_set_aside = self.is_set_aside(id);
         // `task.stage` is the task's progress towards its permits, as the snapshot has recorded it. It must agree with
         // the state of the task. For example, a task whose attempt is running or stopping still uses its permits.
         let stages_agree = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == PermitStage::Running,
+            // `Planned` is the stage of a task that is set aside.
             (Some(TaskStage::Pending), PermitStage::Planned) => is_set_aside,
+            // In all these stages, the task competes for permits. It waits for its next attempt (`Later`), for permits
+            // (`InLine`, `Collecting`), for a worker (`Admitted`, `Standby`, `Paused`), or for its job (`Parked`).
             (
                 Some(TaskStage::Pending),
                 PermitStage::Later(_)
@@ -150,14 +162,17 @@ impl Tasks {
                 | PermitStage::Standby
                 | PermitStage::Collecting,
             ) => !is_set_aside,
+            // The task waits for only one of its limits, given by an index. `lines` is empty if that index is invalid.
             (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_set_aside && !task.lines().is_empty(),
             (Some(TaskStage::Assigned), PermitStage::Running) => true,
+            // The limits of a finished task are kept only for a replay, a retry of its job, or its undo tasks.
             (_, PermitStage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
         };
         let is_valid = stages_agree && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
         if is_valid {
             self.add_limited(id, task, seat);
+            // A closing task reserves its `one_per` key for its undo tasks.
             if self.workflows.is_closing(id) && !self.stopping.has(id) {
                 self.permits.reserve_key(id, true);
             }
@@ -169,7 +184,8 @@ impl Tasks {
     fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
         task.seat = seat;
         let key = task.one_per.as_deref().filter(|_| task.stage != PermitStage::Dead);
-        // The rank orders the tasks that share a `one_per` key (see `permits::keys`).
+        // The rank orders the tasks that share a `one_per` key. Undo tasks come first, and then the run of a schedule
+        // that has already begun its steps, so that no other task starts in the middle of either.
         task.rank = match key {
             Some(_) if self.is_undoing(id) => KeyRank::Undoing,
             Some(key) if self.belongs_to_begun_run(id, key) => KeyRank::Begun,
@@ -177,13 +193,14 @@ impl Tasks {
         };
         if let Some(stored) = self.records.get(&id) {
             let record = stored.record();
+            let need = record.requirements();
             // Only a task that has a position in the lines counts as waiting for its first attempt.
-            let (need, awaits_first_attempt) =
-                (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead);
+            let awaits_first_attempt = seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead;
             // A task without a position in the lines was submitted in cluster version 3 or earlier. Nodes of that
             // version order tasks by their kind alone, and all replicas must use the same order, so its other
             // requirements are dropped.
             let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
+            // Copy what `permits` must know in order to decide whether a worker can run the task.
             task.describe(need, record.spec(), awaits_first_attempt);
         }
         self.permits.insert(id, task);

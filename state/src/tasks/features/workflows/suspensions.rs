@@ -3,7 +3,8 @@
 //!
 //! Suppose that a handler waits for a signal. The attempt first stores the wait, then stops the handler, and then
 //! reports the names of its waits. The signal may arrive at any time in between. So the state checks the steps again
-//! when it gets the report: the task sleeps only if none of them is ready.
+//! when it gets the report: the task sleeps only if none of them is *ready*. A step is ready if an attempt can continue
+//! at it, because it has ended or its next try may begin.
 //!
 //! There are three ways to suspend, and `suspend` calls one function for each:
 //!
@@ -13,7 +14,8 @@
 //!   It is tried again later. With `Suspension::Hold`, it is halted instead: it waits until a client resumes it.
 //! * The task *restarts*, to begin again with new steps (`restart`).
 //!
-//! The *standing* of a task is its `SuspensionState`, the record that it sleeps or is paused.
+//! While a task sleeps or is paused, it has a `SuspensionState`. `set_standing` stores this record, and `take_standing`
+//! removes it.
 //!
 //! A parameter called `step` is the context in which the command is applied, whereas `name` and `pause.step` name steps
 //! of the workflow.
@@ -51,19 +53,19 @@ impl Tasks {
             Suspension::Pause(pause) => {
                 // Another worker may have code with which the task can continue, so the next attempt prefers one.
                 self.pass_on_after_pause(id, grant);
-                let needs_remedy = false;
-                self.begin_pause(attempt, pause, needs_remedy, now)
+                let is_halted = false;
+                self.begin_pause(attempt, pause, is_halted, now)
             }
             Suspension::Hold(pause) => {
-                let needs_remedy = true;
-                self.begin_pause(attempt, pause, needs_remedy, now)
+                let is_halted = true;
+                self.begin_pause(attempt, pause, is_halted, now)
             }
             Suspension::Restart(restart) => match self.restart(id, &restart, metadata, step) {
                 Ok(()) => now,
                 // A restart that is refused pauses the task.
                 Err(pause) => {
-                    let needs_remedy = false;
-                    self.begin_pause(attempt, pause, needs_remedy, now)
+                    let is_halted = false;
+                    self.begin_pause(attempt, pause, is_halted, now)
                 }
             },
         };
@@ -81,6 +83,7 @@ impl Tasks {
     /// Lets a task run again, if it sleeps until this step is ready.
     pub(super) fn wake(&mut self, id: TaskId, name: &str, step: &mut Step<'_>) {
         let index = self.workflows.awaited_names(id).iter().position(|awaited| **awaited == *name);
+        // Any of the awaited steps wakes the task. Its position matters only for the deliberate bug.
         if index.is_some_and(|index| index == 0 || !is_on(Bug::WakesOnlyForFirst)) {
             // Remove the record of the sleep. `settle` then queues the task, unless something else holds it back.
             self.workflows.take_standing(id);
@@ -100,13 +103,14 @@ impl Tasks {
         if steps.iter().any(|stored| stored.is_ready()) && !is_on(Bug::SleepsPastTheEnd) {
             return now;
         }
-        if !steps.iter().any(|stored| self.becomes_ready(stored)) || self.undo.has_records(id) {
+        let can_be_woken = steps.iter().any(|stored| self.becomes_ready(stored));
+        if !can_be_woken || self.undo.has_records(id) {
             // The worker has broken the protocol: none of these steps can become ready, or the attempt has stored undo
             // tasks outside of steps. The task runs again after a delay, so that it neither sleeps for ever nor spins.
             return now + STEP_PAUSE;
         }
 
-        // The standing keeps the task from starting until `wake` removes it, so no delay is needed.
+        // Record the sleep. This keeps the task from starting until `wake` removes the record, so no delay is needed.
         let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
         let standing = if let [name] = &*names {
             SuspensionState::Asleep(name.clone())
@@ -117,9 +121,9 @@ impl Tasks {
         now
     }
 
-    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out (W21). With `needs_remedy`, the
+    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out (W21). With `is_halted`, the
     /// task stays paused until a client resumes it. Returns the earliest time of the next attempt.
-    fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, needs_remedy: bool, now: ClusterTime) -> ClusterTime {
+    fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, is_halted: bool, now: ClusterTime) -> ClusterTime {
         let id = attempt.task;
         // If the task pauses because it cannot read the value of a signal, the timeout of the wait for that signal
         // still applies. `note_unread` marks such a signal, and returns that time. If it has passed, the wait times
@@ -131,7 +135,7 @@ impl Tasks {
         }
 
         let (kind, pause) = (self.records[&id].record().spec().kind.as_str().into(), Arc::new(pause));
-        let (standing, duration) = if needs_remedy {
+        let (standing, duration) = if is_halted {
             (SuspensionState::Halted { kind, pause }, MAX_WAIT)
         } else {
             let duration = self.duration_of_pause(attempt, &pause);
@@ -165,8 +169,10 @@ impl Tasks {
 
     /// Returns true if a step becomes ready without a further attempt.
     fn becomes_ready(&self, stored: &StoredStep) -> bool {
+        // A wait that has begun ends at the time `until` at the latest.
         let has_timer = stored.until.is_some() && stored.record.began.is_some();
-        // A job is *closed* once all its members are submitted, so the children can then finish without their parent.
+        // The children of a step are stored as a job. It is *closed* once all of them are submitted, and they can then
+        // finish without their parent.
         has_timer || stored.record.children.as_ref().is_some_and(|it| self.jobs.is_closed(it.job))
     }
 }

@@ -4,6 +4,8 @@
 //! source, `complete` adds what depends on the cluster, and `read` delivers one `InputItem` for each line. A *table* is
 //! a CSV or TSV file, whose *dialect* says how its cells are separated.
 //!
+//! With `--kind`, the tasks are not commands, and each line or row becomes the input of a task of that type.
+//!
 //! The same input and flags always give the same payloads, byte for byte, apart from the times of sent files. A job
 //! depends on that when it is resumed.
 
@@ -81,6 +83,8 @@ impl Input {
 
     /// Adds the fields that depend on the settings of the tasks and on the cluster.
     pub(crate) async fn complete(mut self, settings: &NewTask, cluster: &Cluster) -> Result<Self, Diagnostic> {
+        // `check` fails if a worker may be too old to receive files. It returns true if the workers also accept the
+        // name of each upload beside its hash.
         self.shared.are_named = self.args.command_options.files.check(cluster).await?;
         if let Some(exec) = &mut self.exec {
             exec.env = self.args.command_options.env_with_exported(&settings.resources);
@@ -124,6 +128,8 @@ impl Input {
     /// Returns a hash of everything that determines how cells become a task. A job stores it, so that it cannot be
     /// resumed with another command. The name and the dialect of the file are not part of it.
     pub(crate) fn signature(&self) -> String {
+        // In order: the placeholder syntax, the task type, the working directory, the words of the command, the
+        // environment variables, and the contents of the shared files.
         let mut hash = Sha256::new().chain_update([self.args.syntax() as u8]).chain_update(self.kind());
         for word in self.exec.iter().flat_map(|exec| &exec.folder).map(|folder| &folder.0).chain(&self.args.command) {
             hash.update(b"\0");
@@ -222,9 +228,12 @@ fn payloads(
     header: &[String],
     output: &Output,
 ) -> Result<PayloadFormat, Diagnostic> {
+    // The syntax says which placeholders the flags enable: only `{}` (`Line`), parts of a path such as `{.}` (`Paths`),
+    // numbered columns such as `{2}` (`Numbers`), or named columns such as `{city}` (`Names`).
     match (exec, args.syntax()) {
         (Some(exec), syntax) => {
             let template = Template::parse(&args.command, syntax, args.line_numbers, header)?;
+            // The files that the command of each line receives and returns.
             let files = Box::new(LineFiles::new(args, shared, header)?);
             template.hint.as_ref().or(files.hint()).into_iter().for_each(|hint| output.note(hint));
             Ok(PayloadFormat::Command { template, exec: Box::new(exec), files })
