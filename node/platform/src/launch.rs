@@ -1,5 +1,11 @@
-//! The description of a child process that must not outlive this process. "The fallback" is the portable implementation
-//! of `System`, which macOS uses.
+//! The description of a child process that must not outlive this process.
+//!
+//! To run the command of a task, a worker fills in a `LaunchCommand`, wraps it in a `Launch`, and passes that to
+//! `System::spawn`. If the worker is killed, a helper process must still be able to find and kill the command and its
+//! descendants. So the child's id is written to a pipe of that helper (`announce_to`), and the child gets a
+//! `ProcessMark`, which its descendants inherit.
+//!
+//! `System` has an implementation for Linux, and a portable one for macOS, which the comments call "the fallback".
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

@@ -3,6 +3,10 @@
 //! Two equal hash maps can iterate in different orders, and so get different JSON. Sorting makes the JSON comparable,
 //! for example to see whether a turn has changed an actor's state. It must happen during the serialization, because a
 //! set looks like a list in JSON.
+//!
+//! `Sorted` wraps a value, and serializes it through a `Sorter`, which wraps the real serializer. Serde passes a whole
+//! collection to `collect_seq` or `collect_map`, so these two methods can see its type and sort it. All other methods
+//! only forward, and wrap each nested value in `Sorted` again, so that collections are sorted at any depth.
 
 use std::any::type_name;
 
@@ -35,8 +39,11 @@ pub(crate) fn is_hashed<C>() -> bool {
     is_in_hash_module(type_name::<C>().trim_start_matches('&'))
 }
 
-/// Returns true for an iterator over a hash map or hash set, also inside adapters. The type of the items does not count.
+/// Returns true for an iterator over a hash map or hash set, also inside adapters, as in `set.iter().map(…)`. A step
+/// that creates its children from such an iterator must sort them, because each attempt would see another order.
 pub(crate) fn has_hash_order<I: Iterator>(_: &I) -> bool {
+    // The name of an adapter includes the names of its type parameters. Only the names of iterators count, so an
+    // iterator whose items are hash maps is not mistaken for one over a hash map.
     const ENDINGS: [&str; 9] =
         ["Iter", "Mut", "Keys", "Values", "Drain", "ExtractIf", "Union", "Intersection", "Difference"];
     let mut paths = type_name::<I>().split(['<', '>', ',', ' ']);
@@ -131,6 +138,8 @@ impl<S: Serializer> Serializer for Sorter<S> {
     }
 }
 
+// Implements serde's traits for the inside of compound values, such as `SerializeSeq`. Each element or field is
+// forwarded inside `Sorted`.
 macro_rules! compounds {
     ($($trait:ident: $($method:ident($($name:ident)?)),*;)*) => {$(
         impl<S: ser::$trait> ser::$trait for Sorter<S> {

@@ -3,12 +3,18 @@
 //! The machine (`protocol::files`) performs no I/O. It emits a `Request`, whose variants are documented there, and
 //! `driver` calls `perform` and gives the response back to the machine.
 //!
-//! Two kinds of log occur here. The *whole log* of an attempt is in `TaskLogs`. For a failed attempt, the end of its
-//! log is also kept as a separate file, which is copied like an output.
+//! For example, to copy an output to a voter, the machine emits `Have`, which asks the voter if it has the file, and
+//! then `Put`, which sends it. `perform` is one large `match`, whose arms are grouped by the place that they reach:
 //!
-//! The *store* is the output store, a shared directory or a bucket, whose files are called *objects*. The type
-//! `OutputStore`, despite its name, is this node's own disk. `on_disk` runs a closure with it on a thread that may
-//! block. `logs.tasks(age)` lists the tasks that do not run here and whose whole log is at least that old.
+//! * This node's disk, which the type `OutputStore` represents in spite of its name. `on_disk` runs a closure with it
+//!   on a thread that may block.
+//! * Other nodes.
+//! * The output store (`Store`), a shared directory or a bucket, whose files are called *objects*.
+//! * The replicated state and the task history.
+//!
+//! What an attempt has printed is kept in two forms. Its *whole log* is in `self.logs`, where `tasks(age)` lists the
+//! tasks that do not run here and whose whole log is at least that old. For a failed attempt, the end of its log is
+//! also kept as a separate file, which is copied like an output.
 
 use std::time::Duration;
 
@@ -56,6 +62,7 @@ impl Files {
                 let (logs, retention) = (logs(), self.log_retention);
                 let old =
                     self.list_readable().await.into_iter().filter(|file| file.id.is_log() && file.age > retention);
+                // The files that are logs are the ends of the logs of failed attempts.
                 let failed = old.map(|file| file.id).collect();
                 Response::OldLogs { whole: self.on_disk(move |_| logs.tasks(retention)).await, failed }
             }
@@ -70,7 +77,8 @@ impl Files {
             }
             Request::AwaitArchiveErasure => self.archive.await_erasures().await.into(),
 
-            // Requests to other nodes. `Have` asks a node where it has these files, and `Put` sends it a file.
+            // Requests to other nodes. `intent` tells the other node why this one asks: only to find the files, to keep
+            // a second copy there, or because it leaves. `Probe` finds the nodes that respond and are not leaving.
             Request::Have { node, files, intent } => Response::Locations(self.have(node, files, intent).await?),
             Request::Put { node, file, age, intent } => {
                 Response::Locations(vec![self.put(node, file, age, intent).await?])

@@ -70,6 +70,7 @@ impl ZooKeeperServer {
     /// Creates the gateway, and starts the tasks that bring it the changes of the tree and the time. Must be called on
     /// a tokio runtime.
     pub(super) fn start(config: Config, feed: TreeFeed, client: ClientHandle) -> Self {
+        // The extra permit lets a client beyond the limit reach the gateway, which closes its connection and says why.
         let socket_permits = Arc::new(Semaphore::new(config.max_connections + 1));
         let state = GatewayServerState {
             gateway: Gateway::new(config),
@@ -121,7 +122,8 @@ impl ZooKeeperServer {
         self.step_in(&mut self.0.state.lock(), input);
     }
 
-    /// Steps the gateway when the feed has changes that cannot wait for the next input. Each step takes the changes.
+    /// Steps the gateway when the feed has changes that cannot wait for the next input, for example because a client
+    /// watches the tree. A `Tick` is enough, because `step_in` fetches the changes before any input.
     async fn follow_tree(self) {
         loop {
             self.0.feed.urgent().await;
@@ -129,6 +131,7 @@ impl ZooKeeperServer {
         }
     }
 
+    /// Steps the gateway at each of its deadlines.
     async fn keep_time(self) {
         loop {
             let wait = {
@@ -150,6 +153,9 @@ impl ZooKeeperServer {
             Ok(None) => return,
             Err(error) => return self.0.state.lock().note(&format!("refused {peer}: {error}")),
         };
+
+        // Exchange bytes until one side closes. The gateway has no source of randomness, so it is given the password
+        // for a session that the client may open.
         let socket = ClientSocket {
             stream,
             unsent: VecDeque::new(),
@@ -162,6 +168,8 @@ impl ZooKeeperServer {
         let is_broken = std::future::poll_fn(|cx| self.poll_socket(id, cx)).await.is_err();
         let socket = self.0.state.lock().sockets.remove(&id);
         self.step(Input::Closed(id));
+
+        // Send the remaining replies, unless closed connections already hold too much memory.
         let Some(socket) = socket.filter(|_| !is_broken) else { return };
         let unsent = u32::try_from(socket.unsent.iter().map(Bytes::len).sum::<usize>()).unwrap_or(u32::MAX);
         if let Ok(_permit) = self.0.closing_bytes.try_acquire_many(unsent) {
@@ -212,7 +220,7 @@ impl ZooKeeperServer {
             state.gateway.step(actors::now(), UnixTime(actors::unix_ms()), input, &mut effects);
             inputs.extend(effects.drain(..).filter_map(|effect| self.carry_out(state, effect)));
         }
-        // Tells the feed if the gateway needs each change of the tree immediately.
+        // While a client watches or waits, the gateway is *eager*: the feed must wake `follow_tree` for every change.
         self.0.feed.set_eager(state.gateway.is_eager());
         let deadline = state.gateway.next_deadline();
         if deadline < state.timer {

@@ -98,7 +98,8 @@ impl<'a> CheckedRead<'a> {
         let visible_page = self.access.visible(page);
         let is_shortened = rows(&visible_page) < unfiltered_rows;
         let found = joined(self.found.take(), visible_page, limit);
-        // If filtering has left fewer rows than the client has asked for, a further query fills them up.
+        // If filtering has left fewer rows than the client has asked for, a further query fills them up. A page of
+        // tasks has no `next` query, because it names the position from which the client itself continues.
         match next {
             Some(next) if is_shortened && rows(&found) < limit => {
                 (self.query, self.found) = (next, Some(found));
@@ -150,13 +151,17 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         {
             prefix.clone_into(asked);
         }
+        // The following lists cannot be queried by prefix, so their pages are filtered.
         Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return request_full_page(limit),
         Query::Schedules { after, limit } | Query::Limits { after, limit } | Query::Kinds { after, limit } => {
+            // These are sorted by name, so skip all names before the prefix.
             *after = after.take().max(Some(just_before(prefix)));
             return request_full_page(limit);
         }
         Query::Rights { limit, .. } | Query::Sessions { limit, .. } => return request_full_page(limit),
-        // `OLDEST_NODE` is a special value of this query, which asks for the cluster version and does not wait.
+        // This query waits until the checksum of the nodes differs from `known`. The client has computed `known` from a
+        // filtered list, so the cluster cannot compare it: read the list first, and let `take_nodes` compare. The guard
+        // excludes `OLDEST_NODE`, a special value of this query, which asks for the cluster version and does not wait.
         &mut Query::AwaitNodes { known } if (Query::AwaitNodes { known }) != Query::OLDEST_NODE => {
             *query = Query::Nodes;
             return Goal::OtherNodes(known);
@@ -233,6 +238,7 @@ fn joined(earlier: Option<Answer>, mut page: Answer, limit: usize) -> Answer {
         Answer::Kinds(rows) => rows.truncate(limit),
         Answer::Rights(rows) => rows.truncate(limit),
         Answer::Sessions(rows) => rows.truncate(limit),
+        // A page of tasks that is cut must continue after the last task that remains.
         Answer::Found { tasks, tenants, next } if tasks.len() > limit => {
             tasks.drain(limit..).for_each(|task| drop(tenants.remove(&task.id)));
             *next = tasks.last().map(|last| last.id);

@@ -15,18 +15,27 @@
 //! Nodes that start later join the cluster. They accept the genesis from an elected leader, so from a cluster that
 //! works, and they are not initial voters. A leader offers the genesis to every node that it has a link to.
 //!
-//! A *bid* is one attempt of a founder to collect the promises for a ballot. A node *confirms* a genesis by replying
-//! that it has accepted it. A `place` is a position in the join list, and a *guest* is a linked node that has not
-//! confirmed the genesis. The steps use these functions and messages:
+//! # The normal case
 //!
-//! * `bid_again` sends `Found`, which requests a promise. `on_promise_request` gives the promise with the answer
-//!   `Clean`.
+//! Read `tick` first, and then follow the messages:
+//!
+//! * `bid_again` begins a *bid*, one attempt to collect the promises for a ballot, and sends `Found` to every address.
+//!   `on_promise_request` gives the promise with the answer `Clean`.
 //! * Once all promises have arrived, `propose` and `spread_genesis` send `Genesis`. An elected leader sends
-//!   `Established` instead. `on_genesis` handles both, and confirms with `GenesisReply`.
+//!   `Established` instead. `on_genesis` handles both, and *confirms* with `GenesisReply` that it has accepted.
 //! * `on_confirmed` counts the confirmations, and `accept_if_it_decides` carries out step 4.
 //!
+//! # Interruptions
+//!
+//! `on_answer` handles the other answers to `Found`:
+//!
+//! * `Promised`: the node has promised a higher ballot, for example to a *rival*, another node that takes itself for
+//!   the founder because the node at the first address was replaced. The founder is *outbid*, waits, and bids higher.
+//! * `Member`: the node has accepted a genesis already. The founder proposes that genesis instead of a new one.
+//! * `Mismatch`: the node was started with other settings. The founder stops.
+//!
 //! A node that must never vote takes no part in a bootstrap that might make it a voter: `declines` checks for that.
-//! `mutants::is_on` enables a deliberate bug, and is false except in mutation tests.
+//! In the code, a `place` is a position in the join list.
 //!
 //! # Invariants
 //!
@@ -101,7 +110,8 @@ pub enum Effect {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Founding {
     config: Config,
-    /// The highest ballot that this node has promised. An outbid founder raises its round to the round of the rival.
+    /// The highest ballot that this node has promised. A ballot consists of a `round`, which is compared first, and the
+    /// id of its founder. `on_outbid` also raises the round, so that the next bid exceeds the rival's ballot.
     promised: Ballot,
     /// The genesis that this node has accepted.
     genesis: Option<Genesis>,
@@ -109,6 +119,7 @@ pub struct Founding {
     resolved: LiteMap<usize, NodeId>,
     /// A cluster with the same name is known to exist, so this node must not create another one.
     exists: bool,
+    /// The attempt in which this founder is collecting promises. It ends when the founder proposes or withdraws.
     bid: Option<Bid>,
     /// The genesis that this founder proposes under its ballot: a new one, or one that another node had accepted. It
     /// must have this ballot, because nodes that have promised the ballot refuse a genesis with a smaller one.
@@ -178,8 +189,9 @@ impl Founding {
             self.compare_lists(now, effects);
         }
 
-        // The founder asks for promises while it has no genesis. It also needs a higher ballot for a genesis that
-        // another node has refused, unless a majority has already elected it under that genesis.
+        // The founder asks for promises while it has no genesis. It may have to ask again after it has accepted one: an
+        // initial voter that has promised a higher ballot refuses the genesis until it is proposed under a still higher
+        // one. An elected leader needs no new ballot, because its genesis is always accepted.
         let needs_ballot = self.genesis.is_none() || (self.is_outbid && !leads);
         if self.is_founder() && self.proposal.is_none() && needs_ballot {
             self.deadline = now + self.config.retry;
@@ -312,7 +324,8 @@ impl Founding {
             FoundAnswer::Promised(higher) if answers_current_bid || self.spreads_under(ballot) => {
                 self.on_outbid(now, higher)
             }
-            // This node has promised a higher ballot of a rival in the meantime.
+            // This node has promised a higher ballot of a rival since it began the bid, so it must not propose anything
+            // under the bid's ballot.
             FoundAnswer::Member { .. } if answers_current_bid && ballot < self.promised => {
                 self.yield_to_rival(now, self.promised.node)
             }
@@ -337,6 +350,7 @@ impl Founding {
         if !self.is_founder() || (mutants::is_on(Bug::StaysOutbid) && self.bid.is_none()) {
             return;
         }
+        // The next bid takes the round after this one, and only that ballot is made durable.
         self.promised.round = self.promised.round.max(higher.round);
         self.yield_to_rival(now, higher.node);
     }
@@ -351,7 +365,9 @@ impl Founding {
             None if mutants::is_on(Bug::FoundsBesideMember) => return self.on_promise(now, from, effects),
             None => {}
         }
-        // The leader of that cluster, if there is one, will send the genesis to this node.
+        // If this node is not an initial voter of that cluster, it can only accept the genesis from the cluster's
+        // leader. Tell the operator once. The proposal below still takes the genesis to the initial voters, which need
+        // it to elect that leader.
         if !genesis.voters.contains(&self.config.node) && !std::mem::replace(&mut self.has_noted_existing_cluster, true)
         {
             effects.push(Effect::Note(format!(
@@ -602,6 +618,7 @@ impl Founding {
     fn accept(&mut self, genesis: Genesis, effects: &mut Vec<Effect>) {
         assert!(self.genesis.is_none(), "a node accepts at most one genesis");
         self.bid = None;
+        // A proposal of another cluster is dropped. One of the same cluster stays, and is still passed on.
         self.proposal.take_if(|proposal| proposal.cluster != genesis.cluster);
         self.genesis = Some(genesis.clone());
         effects.push(Effect::Accept(genesis));

@@ -9,6 +9,12 @@
 //! A wait for a signal *takes* the signal when it arrives, even if no attempt is running. If the code then does not
 //! await this wait, because it has cancelled the wait or does not reach it, the worker *withdraws* the wait. The signal
 //! returns to the task's queue, so that another wait can take it.
+//!
+//! A *replay* of a dead task inherits its steps. It keeps the values of some, and runs others again, such as a step
+//! that has failed or was undone. Several fields of `Step` tell an operator in advance what a replay would do. A
+//! *patch* is a step that only records which version of the workflow's code the task follows after a deployment.
+//!
+//! The file has the endpoints, the responses, the bodies of the requests, and last the conversions from the state.
 
 use std::time::Duration;
 
@@ -536,6 +542,8 @@ impl Step {
     #[must_use]
     pub fn new(record: &StepRecord, calendar: &Calendar) -> Self {
         let date = |time: Option<ClusterTime>| calendar.date_of(time?).and_then(date_text);
+        // The lists about a step's children matter only if a replay would continue these children. It does so if the
+        // step has no outcome, or has a failure that a replay discards.
         let is_continued = record.outcome.is_none() || record.is_discarded_failure;
         let if_continued = |paths: &[String]| if is_continued { paths.to_vec() } else { Vec::new() };
         let mut step = Self {

@@ -4,8 +4,8 @@
 //! waits, freezes the holder of a lock until its session has expired, resumes it, and waits until all nodes work again.
 //! The runner uses the same operations that a test can call by hand.
 //!
-//! The schedule draws the *victims* of a round, the nodes that its fault hits, at random. `run` loops over the rounds,
-//! and `inject_fault` carries one out and writes it to the *timeline*, the record of all faults.
+//! The schedule divides the nodes at random into the round's `victims`, which its fault hits, and its `others`. `run`
+//! loops over the rounds, and `inject_fault` carries one out and writes it to the *timeline*, the record of all faults.
 //!
 //! # Aimed rounds
 //!
@@ -21,7 +21,12 @@
 //! twice and compares their roles: a role that appears both times has lasted, and one that has vanished was lost or
 //! released. A holder's node may be unknown, for example because its process was killed.
 //!
-//! A *proxy* is a TCP relay of the test, which can stall, delay or reset connections.
+//! A schedule begins with two rounds against every leader: a pause (the *opening pause*) and a shutdown. Each has one
+//! more part. The opening pause also hits a node that holds locks only briefly (`pause_brief_holder`), and the shutdown
+//! also hits a node that leads nothing (`shut_down_follower`).
+//!
+//! Each node runs one *copy* of the program under test. A *proxy* is a TCP relay between a copy and a service such as
+//! its database, and can stall, delay or reset connections.
 //!
 //! # Invariants
 //!
@@ -142,7 +147,7 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
         } else if !inject_aimed_fault(target, round.clone()).await? && round.aim == Aim::EveryLeader {
             missed.push(round);
         }
-        while !missed.is_empty() && !holders(target, &missed[0]).await.is_empty() {
+        while !missed.is_empty() && !read_holders(target, &missed[0]).await.is_empty() {
             inject_aimed_fault(target, missed.remove(0)).await?;
         }
     }
@@ -181,9 +186,9 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
     // Find the holders to hit, after the grants of killed processes have passed to living ones. If some of the holders
     // are leaders, only those count.
     await_successors(target, &round).await?;
-    let roles_before_calm = roles(&holders(target, &round).await);
+    let roles_before_calm = roles(&read_holders(target, &round).await);
     calm_down(target, round.calm).await?;
-    let mut holders = holders(target, &round).await;
+    let mut holders = read_holders(target, &round).await;
     // The roles that are in both sets have lasted throughout the calm.
     let leader_roles = &roles_before_calm & &roles(&holders);
     let has_holder = !holders.is_empty();
@@ -192,7 +197,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         holders.retain(is_leader);
     }
 
-    // A schedule begins by pausing every leader. That round also tests the locks that are held only briefly.
+    // If the opening pause finds no leader, catching a node with a brief lock is all that it can do.
     let is_opening_pause = aims_at_every_leader && round.fault == Fault::Pause;
     if is_opening_pause && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
         return Ok(true);
@@ -208,8 +213,8 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         // victims that were drawn.
         if let Some(victim) = holder_node.or(aims_at_every_leader.then_some(next_untried)) {
             untried.retain(|node| *node != victim);
-            // The node swaps places with a drawn victim. If the fault kills a majority, the node survives instead,
-            // because it must then notice without help that it has lost its locks.
+            // `aim_at` swaps the node with a drawn victim. If the fault kills a majority, it makes the node a survivor
+            // instead, because that is the harder case: the node must notice without help that it has lost its locks.
             round.aim_at(victim);
         }
 
@@ -223,7 +228,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
             break;
         }
         calm_down(target, round.calm).await?;
-        holders = self::holders(target, &round).await;
+        holders = read_holders(target, &round).await;
         // Continue while some leader still has its role, and may be on a node that was not hit.
         holders.retain(|holder| is_leader(holder) && holder.node.is_none_or(|node| untried.contains(&node)));
         if holders.is_empty() {
@@ -286,7 +291,7 @@ async fn warn_if_role_is_kept(target: &impl Target, round: &Round, holders: &[Ho
 /// Shuts down a node that has no role, if there is one. A program may hang at SIGTERM only while it waits for a
 /// leadership.
 async fn shut_down_follower(target: &mut impl Target, mut round: Round) -> Result<(), Diagnostic> {
-    let holders = holders(target, &round).await;
+    let holders = read_holders(target, &round).await;
     let has_no_role = |node: &usize| holders.iter().all(|holder| holder.role.is_none() || holder.node != Some(*node));
     let Some(follower) = round.others.iter().chain(&round.victims).copied().find(has_no_role) else { return Ok(()) };
     round.aim_at(follower);
@@ -299,7 +304,8 @@ async fn shut_down_follower(target: &mut impl Target, mut round: Round) -> Resul
 /// The lock may be released before a pause begins. So the holders are read while the node is frozen, and after a miss,
 /// the node continues for a moment and is frozen again. All tries are one fault in the timeline.
 async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
-    // Read the holders repeatedly. `latest` ends up with the last sample, and `seen` with all earlier ones.
+    // Read the holders repeatedly, to see which locks come and go. `latest` ends up with the last sample, and `seen`
+    // with all earlier ones.
     let (mut random, mut seen, mut latest) = (Random(round.seed), Vec::new(), Vec::new());
     for _ in 0..SAMPLES {
         seen.append(&mut latest);
@@ -308,8 +314,8 @@ async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Resul
         latest = sample;
     }
 
-    // A lock counts as brief if the last sample does not have its fencing token. The victim is the node that was last
-    // seen with such a lock.
+    // Every grant has its own fencing token. So a lock counts as brief if its token is not in the last sample: it was
+    // released before that sample, or is taken after it. The victim is the node that was last seen with such a lock.
     let lasting = roles(&latest);
     let node_if_brief = |holder: &Holder| holder.node.filter(|_| holder.role.is_some_and(|it| !lasting.contains(&it)));
     let Some(victim) = seen.iter().rev().filter_map(node_if_brief).find(|node| round.includes(*node)) else {
@@ -355,14 +361,14 @@ async fn await_successors(target: &mut impl Target, round: &Round) -> Result<(),
     let may_expire = |holder: &Holder| {
         holder.node.is_none() && last_exit.elapsed() < holder.ttl.min(TTL_MAX).max(default_ttl) + EXPIRY_MARGIN
     };
-    while holders(target, round).await.iter().any(may_expire) {
+    while read_holders(target, round).await.iter().any(may_expire) {
         target.wait(SUCCESSOR_POLL).await?;
     }
     Ok(())
 }
 
 /// Returns the holders that a round can hit.
-async fn holders(target: &impl Target, round: &Round) -> Vec<Holder> {
+async fn read_holders(target: &impl Target, round: &Round) -> Vec<Holder> {
     let mut holders = target.holders().await.unwrap_or_else(|error| {
         target.timeline().note(format_args!("the next fault cannot aim at the holder of a lock: {error}"));
         Vec::new()

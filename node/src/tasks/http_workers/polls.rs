@@ -13,11 +13,16 @@
 //!   newer poll has arrived. A worker that uses no keys may also abandon its poll whenever one of its attempts ends, so
 //!   its poll is outdated if it lists an attempt that was just reported (see `recent_exchanges`).
 //!
-//! The `table` has a record for each worker, under its secret `id`, and a `Relayed` for each attempt that this node
-//! passes on to a worker. An attempt's `owner` is the worker to which the master has granted it, and its `holder` is
-//! the worker that has fetched it. In an old cluster, workers have no sessions, so attempts are granted to the node and
-//! have no owner. `tell` sends an input to this node's worker state machine, and `step` sends one to the state machine
-//! of a single attempt.
+//! # The way of an attempt
+//!
+//! 1. The master grants the attempt to a worker, its `owner`, and this node queues it in the `table` as a `Relayed`.
+//!    The table also has a record for each worker, under the secret `id` that the worker sends with its polls. In an
+//!    old cluster, workers have no sessions, so attempts are granted to the node and have no owner.
+//! 2. `take` puts the attempt into a response, which makes the polling worker its `holder`.
+//! 3. Later polls list the attempt by its fencing token. If one omits it, the worker has dropped it. Each attempt has a
+//!    small state machine that decides this, and `self.step` gives it the inputs `Fetched` and `Polled`.
+//! 4. While the attempt only waits, it may lend its slot to other attempts (a `Loan`). `self.tell` passes such news to
+//!    this node's worker state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -52,8 +57,9 @@ pub(crate) struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Returns the attempts whose end may make the worker abandon this poll, so that it never reads the response. A
-    /// poll with a key has none, because its response can be repeated.
+    /// Returns the attempts whose end may make the worker abandon this poll, so that it never reads the response. For a
+    /// poll without a key, these are all attempts that it lists. A poll with a key needs no such care, because its
+    /// response can be repeated.
     fn abandoning_attempts(self) -> &'a [Fence] {
         self.held.filter(|_| self.key.is_none()).unwrap_or_default()
     }
@@ -87,6 +93,8 @@ impl HttpWorkers {
             let mut news = pin!(open.news.notified());
             // Subscribe before checking the table, so that no later change is missed.
             news.as_mut().enable();
+            // `has_offer` only looks, because the table cannot stay locked while `confirm` is awaited. So `take` may
+            // still find nothing.
             if self.has_offer(id, poll)? {
                 if has_waited {
                     confirm().await?;
@@ -113,7 +121,7 @@ impl HttpWorkers {
     fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
         let mut table = self.table.lock();
         let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
-        // `intake` decides how many attempts the worker may fetch.
+        // `intake` tracks the worker's slots and open polls. `open_poll` returns true if the worker was away.
         if worker.intake.open_poll() {
             self.offer(worker);
         }
@@ -134,8 +142,9 @@ impl HttpWorkers {
         // Only a poll that names its attempts gets a new number, and so makes the earlier polls outdated.
         worker.polls += u64::from(poll.held.is_some());
         worker.intake.has_parents = !poll.parents.is_empty();
-        // The state machine is told once that the worker allows prefetching. Only a worker with a session has a `stay`,
-        // its state while it is connected to this node.
+
+        // Tell the worker state machine, once, that the worker allows prefetching. `stay` is the worker's connection to
+        // this node, and is `None` for a worker without a session.
         if let Some(stay) = worker.stay.as_mut().filter(|stay| poll.prefetch && !stay.prefetches) {
             stay.prefetches = true;
             self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
@@ -182,7 +191,8 @@ impl HttpWorkers {
             return Ok(Some(Vec::new()));
         }
 
-        // Count the attempts that the response may have.
+        // Count the attempts that the response may have. A running attempt occupies a slot, unless it has lent the slot
+        // or is about to be sent again.
         let takes_slot = |relayed: &&Relayed| {
             relayed.is_running_at(id) && relayed.loan == Loan::None && !relayed.is_unanswered(id, poll)
         };
@@ -210,8 +220,9 @@ impl HttpWorkers {
             response.push(relayed.attempt.clone());
         }
 
-        // An at-most-once attempt would be lost if the worker abandoned this poll. `note_answer` briefly delays the
-        // responses to the worker's reports, so that it reads this response first.
+        // An at-most-once attempt would be lost if the worker abandoned this poll. The worker does that after it has
+        // reported the outcome of another attempt. So `note_answer` briefly delays the responses to such reports, which
+        // gives the worker time to read this response first.
         if !abandoning.is_empty() && response.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
             worker.recent_exchanges.note_answer(Instant::now());
         }

@@ -66,8 +66,9 @@ pub(super) struct WorkerRank {
 }
 
 impl<'a> PlacementRequest<'a> {
-    /// Returns `None` if no worker passes [`Candidates::check_offer`]. `known` is a worker that is known to pass, which
-    /// usually saves a search.
+    /// Creates an ordinary request. `Blame::new` compares the workers that suit the task, so this returns `None` if no
+    /// worker passes [`Candidates::check_offer`]. `known` is a worker that is known to pass, which usually saves a
+    /// search.
     pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         Some(Self { class, blame: Blame::new(class, known, candidates)?, purpose: GrantPurpose::Ordinary })
     }
@@ -85,8 +86,8 @@ impl Candidates<'_> {
     /// Returns the rank of a worker for a task, or the first rule that refuses it.
     pub(super) fn admit(&mut self, task: &PlacementRequest<'_>, node: NodeId) -> Result<WorkerRank, Unfit> {
         let (cluster, requirements) = (self.cluster_view(), task.class.requirements);
-        // A worker with an earmark prefetches nothing. Prefetched tasks would take every slot that becomes free, and
-        // leave none for the earmark's task.
+        // A worker with an earmark prefetches nothing, so it gets no task beyond its free slots. Such tasks would take
+        // every slot that becomes free, and leave none for the earmark's task.
         let may_prefetch = self.may_prefetch && !cluster.workers.earmarks().has(node);
 
         self.check_offer(requirements, node)?;
@@ -116,10 +117,12 @@ impl Candidates<'_> {
         if requirements.resources.gpus == 0 {
             return GpuSet::NONE;
         }
-        // `admit` has not kept the GPUs that its last check has chosen, so that check is repeated.
+        // The last check of `admit`, `blame.check`, also chooses GPUs, avoiding the ones at which such tasks have
+        // failed. `admit` has discarded that choice, so the check is repeated here.
         let blame = Blame::new(self.cluster_view().live_tasks.class_ref_of(id, requirements), Some(node), self);
         let worker = self.examine(node);
         let (_, gpus) = blame.and_then(|blame| blame.check(worker).ok()).unwrap_or_default();
+        // Later tasks of this placement must not get the same GPUs.
         worker.new_gpus = worker.new_gpus | gpus;
         gpus
     }
@@ -134,8 +137,8 @@ impl Candidates<'_> {
             // can run the task.
             Unfit::DECLINED.unless(!self.cluster_view().is_ruled_out(node, requirements))?;
             Unfit::FLAPPING.unless(!self.cluster_view().is_paused_for(node, requirements))?;
-            // `skips_shared` is set for a grant in the entry that records the task. A worker that divides its slots
-            // among task types (`shares`) gets no such grant.
+            // As a shortcut, the master can grant a task in the same log entry that submits it, and then sets
+            // `skips_shared`. A worker that divides its slots among task types (`shares`) is left out of that shortcut.
             return Unfit::SLOTS_TAKEN.unless(!self.skips_shared || offer.shares.is_empty());
         }
         // `offers()` has every reachable worker that offers slots and is not drained, so this worker is refused. The

@@ -258,14 +258,17 @@ impl ShardHost {
         let number = shard_of(batch.key.as_bytes(), shards);
         let is_refused = self.is_new_work(from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
         let may_accept = self.has_room_for(batch) && !is_refused;
-        // The sender must have named a grant of this host for the key's shard. If that shard is revoked, the batch must
-        // also be deeper than one of its running handlers (`takes`). Otherwise the sender tries again.
+
+        // The sender must have named a grant of this host for the key's shard. If that shard is revoked, `takes` also
+        // requires the batch to be deeper than one of the shard's running handlers, because only then can such a
+        // handler be waiting for it. `None` leaves no handler out of that comparison. A refused sender tries again.
         let shard =
             self.shards.get_mut(&batch.fence).filter(|shard| shard.number == number && shard.takes(depth, None));
         let shard = shard.filter(|_| may_accept).ok_or(Response::Retry(batch.id))?;
         if batch.version != version {
             return Err(Response::Rejected(batch.id, DeliveryFailure::OtherVersion { host: version }));
         }
+
         match self.actors.get(&batch.key) {
             // A known key must run under the same grant, have buffer space, and hold no other batch of this sender.
             Some(actor) if actor.grant == batch.fence && actor.bytes < ACTOR_BYTES && !actor.has_batch_of(from) => {
@@ -283,8 +286,9 @@ impl ShardHost {
         }
     }
 
-    /// Returns true if the batch fits into the buffer. Actors that hang can fill the buffer, but not the reserves for
-    /// the other actors.
+    /// Returns true if the batch fits into the buffer. Actors that hang can fill `TOTAL_BYTES`. So that they do not
+    /// block the other keys, a key without unsettled batches may exceed that limit by one reserve, or by two reserves
+    /// if its batch is small.
     fn has_room_for(&self, batch: &Batch) -> bool {
         let has_no_backlog = || self.actors.get(&batch.key).is_none_or(|actor| actor.bytes == 0);
         let reserves = || if batch.size() <= SMALL_BATCH_BYTES { 2 } else { 1 };
@@ -300,6 +304,8 @@ impl ShardHost {
     /// Tells a sender which of its batches and calls the host does not know. A waiting sender asks four times per
     /// second, so expired calls need no timer.
     fn on_question(&mut self, now: Nanos, from: Endpoint, question: u64, mut ids: Vec<u64>) {
+        // From now on, an older batch of this sender counts as overtaken, so a batch that is reported as unknown cannot
+        // run later.
         self.responses.note_request(now, from, question);
         // `key_of` finds the actor of an id that the host still has to respond to. All other ids are unknown.
         let keys = ids.iter().filter_map(|id| self.responses.key_of(from, *id)).cloned().collect_tree::<BTreeSet<_>>();
@@ -322,7 +328,8 @@ impl ShardHost {
         let (was_spent, responses, orders) = (shard.is_token_spent, &mut self.responses, &mut self.orders);
         let cx = &mut HostContext { now, key, settings: &self.settings, shard, responses, orders };
         change(actor, cx);
-        // A revoked shard needs a token, too, because its handlers may still call its other keys.
+        // If the change has spent the shard's token, ask for the next one. A revoked shard needs it, too, because its
+        // handlers may still call its other keys.
         if cx.shard.is_token_spent && !was_spent && !self.is_closed {
             cx.orders.push(ShardHostOrder::NextToken(grant));
         }
@@ -344,6 +351,7 @@ impl ShardHost {
         }
     }
 
+    /// Lets every key without an instance try to start one. `update` puts those that cannot back into `waiting`.
     fn start_waiting(&mut self, now: Nanos) {
         self.retry_at = None;
         mem::take(&mut self.waiting).iter().for_each(|key| self.update(now, key, |_, _| {}));

@@ -204,6 +204,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         return job::map(name, input, settings, new_job, printer, frame).await;
     }
 
+    // Without `--job`, this process owns the run. It sets up the submitter and the collector, runs them, and cleans up.
     let mut counts = LineCounts::new(settings.retries);
     let base_cluster = frame.cluster()?;
     // If this process is itself the command of a task, its worker learns that it waits for other tasks.
@@ -227,9 +228,10 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let cluster = base_cluster.clone().timeout(outage_timeout).patient().noting(move |note| output.note(note));
     let printer = LinePrinter::new(&args.results, frame, Some(outage_timeout))?;
     let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
-    // `side_client` serves the background work. It reads the progress without the long timeout. `progress` holds the
-    // latest progress that a command has reported, for the collector to show.
-    let (side_client, progress) = (base_cluster.clone(), RefCell::new(None));
+    // The background work reads the commands' progress with this client, which does not have the long timeout.
+    let background_client = base_cluster.clone();
+    // The latest progress that a command has reported, for the collector to show.
+    let progress = RefCell::new(None);
     let submitter = LineSubmitter {
         // The session to which the tasks are attached. It outlasts any outage that they are meant to survive.
         presence: WaitingSession::new(base_cluster, "map", outage_timeout).for_task(&settings),
@@ -238,6 +240,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         cluster: cluster.clone(),
         settings,
         open: OpenTasks::default(),
+        // Limits how far the submitter gets ahead of the printer, given `--jobs` and the cluster's quota.
         backlog: PrintBacklog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
         // Tells the user when the run waits because the cluster is full.
         shortage: QuotaNotes::new(frame.output.clone()),
@@ -253,7 +256,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         let mut submit = pin!(submitter.submit_all(&mut input_items, recorded_sender).fuse());
         // Build the half that waits for the results and prints them. `folder` is the directory of `--results`.
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
-        let acknowledgements = Acknowledgements::new(side_client.clone().timeout(outage_timeout).patient(), folder);
+        let acknowledgements =
+            Acknowledgements::new(background_client.clone().timeout(outage_timeout).patient(), folder);
         let waiter =
             ResultWaiter { submitter: &submitter, printer: &printer, ends: EndWatcher::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
@@ -263,6 +267,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             waits,
             counts: &mut counts,
             output,
+            // The part of a line's output that has been printed already. It is empty at first.
             copied: CopiedPrefix::default(),
             failures_left: args.max_failures.map(NonZeroU64::get),
         };
@@ -270,17 +275,17 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         // Run both halves.
         let submit_and_print = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
-        // A Ctrl-C after the first signal ends the process even during the clean-up. `unread` resolves when the reader
-        // of stdout has closed the pipe.
+        // From here on, a Ctrl-C after the first signal ends the process, even during the clean-up.
         exit_if_insisted();
         let ended = tokio::select! {
             result = submit_and_print => MapEnd::Finished(result),
             exit = interrupts.next() => MapEnd::Interrupted(exit),
+            // The reader of stdout has closed the pipe, as `head` does.
             exit = unread() => MapEnd::Interrupted(exit),
             () = expiry(frame.timeout) => MapEnd::Expired,
             // These three run in the background. They read the progress, tell this process's own worker (if any) which
             // task it waits for, and send acknowledgements.
-            () = progress::follow(side_client, &submitter.open, &progress, &frame.output) => {
+            () = progress::follow(background_client, &submitter.open, &progress, &frame.output) => {
                 unreachable!("it never ends")
             }
             () = progress::name_first(&submitter.open, &mut wait_guard) => unreachable!("it never ends"),

@@ -4,12 +4,17 @@
 //! the whole stdout in a file that the result names. The result of a job's *member*, which is one of the job's tasks,
 //! is especially small.
 //!
-//! A `Tail` collects one stream, a `Report` has the exit status and the parts of both streams that go into the result,
-//! and a `Cut` has the number of bytes that the report lacks from the beginning of each stream.
+//! Suppose that a command prints 10 MiB. While it runs, a `Tail` for each stream keeps the end in memory, and spools
+//! the stream to a file. Then `Written::finish` takes three steps:
 //!
-//! `Written::finish` first builds a report with the ordinary limits. It builds a smaller one for a member of a job, or
-//! if stdout does not fit and the command asks for a *short result*, which keeps only the last 4 KiB. Each call of
-//! `report` overwrites the counts in `cut`. Finally, the streams that were cut are stored as files, if they have one.
+//! 1. It builds a `Report` with the exit status and the last 700 KiB of stdout, and notes in a `Cut` how many bytes
+//!    are missing before them. A stream that is cut begins with a line that says so, of at most `NOTE_MAX` bytes.
+//! 2. It replaces the report with a smaller one for a member of a job, or if stdout was cut and the command asks for a
+//!    *short result*, which keeps only the last 4 KiB. Each call of `report` overwrites the counts in `cut`.
+//! 3. It stores the files of the streams that were cut, and encodes the report and the file names as the JSON result.
+//!
+//! A command may also *return* files that it has created. `with_returned` adds the name of their archive afterwards,
+//! so the result leaves space for that name.
 
 use std::sync::Arc;
 
@@ -83,6 +88,7 @@ impl Written {
         let stderr_file = if cut.stderr_bytes > 0 { self.stderr.store().await.unwrap_or_default() } else { None };
         let files =
             OutputFiles { stdout_file: stored_stdout.clone().unwrap_or_default(), stderr_file, returned_file: None };
+        // `to_output` cuts nothing. If the streams as escaped text would exceed `limit`, it uses base64 instead.
         let result = report.to_output(*cut, usage, &files, limit);
         CapturedOutput { report, result, failure, loss: stored_stdout.err() }
     }
@@ -113,7 +119,7 @@ impl Written {
     }
 
     /// Returns a report with at most `stdout_max` and `stderr_max` bytes of the two streams. Together they have at
-    /// most `OUTPUT_MAX` bytes, and stdout is served first.
+    /// most `OUTPUT_MAX` bytes, which still fit into a result as base64. Stderr gets the space that stdout leaves.
     fn report(
         &self,
         (exit_code, signal): CodeOrSignal,

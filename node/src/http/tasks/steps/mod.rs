@@ -6,10 +6,13 @@
 //!
 //! The log checks the fencing token of a request, so any node serves it, whether or not it runs the attempt.
 //!
-//! Most handlers parse their body with `read`, whose second argument is an example for the error message, and convert
-//! it into a `StepAction`. `body::counted` first checks the number of items in a body that may be large. `state.answer`
-//! awaits a call to the cluster and converts its error, and `naming_task` adds the task's id to an error. A `Calendar`
-//! converts cluster times into dates.
+//! Most handlers follow the pattern of `undo`:
+//!
+//! 1. `body::counted` checks the number of items in a body that may be large.
+//! 2. `read` parses the body. Its second argument is an example for the error message.
+//! 3. The handler converts the body into a `StepAction`, which `change` sends to the cluster. There, `state.answer`
+//!    converts the error of the call, and `naming_task` adds the task's id to it.
+//! 4. `step_response` converts the stored step, with a `Calendar` that turns cluster times into dates.
 //!
 //! # Invariants
 //!
@@ -65,6 +68,8 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(signals::RESUME, resume);
 }
 
+/// Lists one page of steps. A request can continue an earlier one in two independent ways: `after` asks for the next
+/// page, and the cursor in `since` leaves out the finished steps that the client has read before.
 async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery) -> HandlerResult<Steps> {
     let task = task_id(&id)?;
     let mut wanted = StepQuery::new(task);
@@ -75,8 +80,10 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
     let malformed =
         || actions::invalid("`since` is not a cursor").hint("use the `cursor` of an earlier response, or 0");
     let since = query.since.map(|text| StepCursor::parse(&text).ok_or_else(malformed)).transpose()?;
+
     let (found, calendar) = tokio::join!(state.answer(read_steps(&client, wanted, since)), state.calendar());
     let (page, cursor) = found.map_err(|why| naming_task(task, why))?;
+
     let mut answer = Steps::<Step>::default();
     if let Some((cursor, is_partial)) = cursor {
         (answer.cursor, answer.is_partial) = (Some(cursor.to_string()), is_partial);
@@ -93,6 +100,7 @@ async fn read_steps(
     query: StepQuery,
     since: Option<StepCursor>,
 ) -> Result<(StepPage, Option<(StepCursor, bool)>), Error> {
+    // `read_if_known` returns `None` if the cluster is too old for cursors. The plain query below is used then.
     if let Some(known) = since
         && let Some(new) = client.read_if_known::<NewSteps>(Query::NewSteps(query.clone(), known)).await?
     {
@@ -226,7 +234,8 @@ async fn skip(
     change_for_client(&state, &headers, (id, name), StepAction::Skip).await
 }
 
-/// Sends a signal that has one value for its name. `queue` sends one of several.
+/// Sends a plain signal, which is stored as the step with its name, so a task has only one signal of each name. In
+/// contrast, `queue` can send many signals with the same name.
 async fn signal(
     state: HttpState,
     headers: HeaderMap,
@@ -248,6 +257,7 @@ async fn queue(
 ) -> HandlerResult<QueuedSignal> {
     let mut signal = parsed_or_default(body).map_err(|why| why.hint(r#"send for example {"value": 7, "id": "a1"}"#))?;
     let (task, client, mut queued) = (task_id(&id)?, state.client(&headers), QueuedSignal::default());
+    // `identify` returns the signal's id, by which a repeated request is recognised.
     (queued.task, queued.name, queued.id) = (task.to_string(), name, signal.identify().to_owned());
     let value = actions::value(signal.value, signal.value_encoding.as_ref())?;
     state

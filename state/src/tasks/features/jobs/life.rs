@@ -1,19 +1,19 @@
 //! Stops, finishes and removes jobs.
 //!
-//! Suppose that a client cancels a job with a million members. The command only changes the job's status, after which
-//! no member is granted. Later `Expire` commands cancel the members, a limited number at a time. A removal stops the
-//! job in the same way, and also frees its name. `Expire` removes the members once the job has finished.
+//! Suppose that a client cancels a job with a million tasks, which are called its *members*. The command only changes
+//! the job's status, after which no member is granted. The master then proposes `Expire` commands, as it does whenever
+//! work in the state is due, and each of them cancels a limited number of members in `maintain_jobs`. After the last
+//! member has ended, `settle_job` finishes the job. A removal stops the job in the same way, and also frees its name.
+//! `Expire` removes the members once the job has finished.
 //!
 //! A job can stop in two ways. If it is cancelled, or abandoned by its client, all its members are cancelled. If too
-//! many members or a job that it depends on have failed, the members that are running may finish.
+//! many members or a job that it depends on have failed, the members that are running may finish. A job that is not
+//! cancelled finishes only if it is *closed*, which means that no further members may be added.
 //!
-//! The *members* of a job are its tasks. `Expire` is the command that the master proposes when work in the state is
-//! due, and `maintain_jobs` is its part for jobs. Codes such as J9 name rules in `docs/internals/rules.md`.
+//! The children of a workflow's step form a job, too. The workflow's task is the *owner* of that job.
 //!
-//! A job is *closed* once no further members may be added. Its *owner* is the workflow task whose children it holds, if
-//! any, and its *room* is the number of further members that may start. `Step` is the context in which one command is
-//! applied, and is unrelated to the steps of workflows. A pair `(id, n)` is the member of a job with the number `n`,
-//! which counts from 1.
+//! A pair `(id, n)` is the member with the number `n`, which counts from 1. Codes such as J9 name rules in
+//! `docs/internals/rules.md`.
 
 use super::records::{Job, MaintenanceStep, MemberPhase, Status};
 use super::{JobStop, Jobs, PORTION};
@@ -35,7 +35,8 @@ impl Tasks {
         }
     }
 
-    /// Does a limited amount of the maintenance that is due at `time`.
+    /// Does a limited amount of the maintenance that is due at `time`. `pressure` has the quota and the size of the
+    /// other data, and is only passed on to the removal of members.
     pub(crate) fn maintain_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
@@ -122,14 +123,16 @@ impl Tasks {
         };
         let (failed, total) = (status.counts.dead(), status.counts.total());
         let kind = cause.task.and_then(|task| self.kind_of(task));
-        // The hook may read the failed task only if that task's kind has the prefix that was stored with the hook.
+        // The hook may read the failed task only if that task's kind begins with `hook_prefix`, which was determined
+        // when the hook was set (N8).
         let may_read = kind.zip(job.hook_prefix.as_ref()).is_some_and(|(kind, prefix)| kind.starts_with(prefix));
         Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, may_read, ..cause }, step))
     }
 }
 
 impl Jobs {
-    /// Records that a task of a job's hook, or its replay, is done or dead (N3).
+    /// Records the outcome of a hook task of the job with this name, or of a replay of that task (N3). If the task is
+    /// dead, the job's status names it as `failed_hook`, until a later task of the hook is done.
     pub(in crate::tasks) fn follow_hook(&mut self, name: &str, task: TaskId, is_dead: bool) {
         let Some(&id) = self.names.get(name) else { return };
         // A task that is older than the job's last hook task is ignored. It may belong to a removed job with this name.
@@ -166,6 +169,7 @@ impl Jobs {
     pub(super) fn begin_removal(&mut self, id: JobId) {
         self.stop(id, JobStop::Cancelled);
         let job = self.records[&id].clone();
+        // Jobs with an owner have a separate index of names.
         self.names_of(job.owner.is_some()).remove(job.name.as_str());
         self.edit(id, |status| status.is_removed = true);
     }

@@ -50,16 +50,18 @@ impl Tasks {
     /// Ends the waits that a new candidate of this source wins.
     pub(super) fn offer_to_waits(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
         for wait in self.workflows.waits_with_source(task, source) {
-            let Some(first) = self.workflows.candidate(task, source) else { break };
+            // An earlier wait of this loop may have used up the candidate.
+            let Some(candidate) = self.workflows.candidate(task, source) else { break };
 
             // A candidate is too late if the wait's timeout has passed, unless it is a sleep. Timers fire in the order
             // of their times, so a sleep that fires while the wait is still open was earlier than that timeout.
             let is_sleep = self.workflows.step(task, source).is_some_and(|it| it.record.kind == StepKind::Sleep);
-            let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && first.value.is_none());
+            // A queued signal may have the same name as the sleep. Unlike the sleep, it has a value.
+            let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && candidate.value.is_none());
             let can_end = is_in_time && self.stage(task).is_some_and(|stage| !stage.is_final());
 
             let mut wait = Arc::unwrap_or_clone(wait);
-            if can_end && self.workflows.end_with_winner(task, &mut wait.record, first, step.time).is_ok() {
+            if can_end && self.workflows.end_with_winner(task, &mut wait.record, candidate, step.time).is_ok() {
                 // Store the ended wait, number it in the order in which the task's steps have ended, and let the task
                 // run again if it was suspended for this wait.
                 let name = wait.record.name.clone();
@@ -97,8 +99,8 @@ impl Tasks {
     /// accept the new signal in that wait.
     pub(super) fn wake_for_signal(&mut self, task: TaskId, step: &mut Step<'_>) {
         // A task that waits in a race is woken since cluster version 10, and one in a plain wait since version 11.
-        let since = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
-        let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= since(wait);
+        let first_version = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
+        let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= first_version(wait);
         let wait = self.workflows.awaited_by(task).find(|stored| wakes(&stored.record)).cloned();
         if let Some(wait) = wait {
             self.wake(task, &wait.record.name, step);
@@ -138,6 +140,7 @@ impl Workflows {
         now: ClusterTime,
     ) -> Result<(), Refused> {
         wait.end(StepOutcome::Value(first.value.clone().unwrap_or_default()), now);
+        // The value must fit into the task's limits before the signal is used up.
         self.check_step(task, wait)?;
         self.consume_signal(task, &first, &wait.name);
         for source in wait.of.iter().filter(|source| is_on(Bug::LoserTakesSignal) && **source != first.source) {
@@ -169,6 +172,7 @@ impl Workflows {
     /// plain signal that no wait has taken.
     fn step_candidate(&self, task: TaskId, source: &str) -> Option<WakeEvent> {
         let record = &self.step(task, source)?.record;
+        // `is_ended_source` is true for a finished sleep or step with children. Such a candidate has no value.
         let value = if record.is_ended_source() { None } else { Some(record.untaken_signal()?.clone()) };
         Some(WakeEvent { source: source.to_owned(), time: record.ended?, number: None, value })
     }

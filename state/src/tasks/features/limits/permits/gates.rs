@@ -7,9 +7,13 @@
 //! must neither take permits that they cannot use, nor block other tasks in the line of `api`.
 //!
 //! So the members of a job with the same limits and priority form a **group**, of which only the first is in the lines.
-//! If its turn comes while the job is full, it is **parked**: it leaves the lines, but keeps its position for its
-//! return, and its position among the tasks with its `one_per` key. So one step removes a whole group from the lines,
-//! and one step brings it back.
+//! When that member is admitted, the next one of the group replaces it there. With the job above:
+//!
+//! 1. Members 1 and 2 are admitted and start, so the job is full.
+//! 2. Member 3 becomes ready. It is **parked**: it leaves the lines, and no other member replaces it, so the whole
+//!    group is out of the way of other tasks. It keeps its position for its return. If it has a `one_per` key, which
+//!    lets only one task with that key run at a time, it also stays in the queue for that key.
+//! 3. Member 1 ends, so the job may start one more. Member 3 returns to the lines.
 //!
 //! `Gates` has the indexes, and the methods of `Permits` below it make the decisions. A waiting task arrives in
 //! `set_at_gate`, `set_room` receives the job's capacity, and `park_or_unpark` moves groups out and back in.
@@ -37,8 +41,8 @@ pub(super) struct Gates {
     /// The number of further members that may start, for the jobs that limit it. Admitted members have not started, so
     /// `free_slots` subtracts them.
     room: OrdMap<JobId, i64>,
-    /// The waiting members, by group. Among members that need the same workers, the module `lanes` passes on only the
-    /// first, so the others are not here.
+    /// The waiting members, by group. This need not be all of them: of several members that need the same workers, only
+    /// the first arrives at the gate, and the module `lanes` holds the others back.
     groups: OrdSet<(GateKey, LinePosition)>,
     /// The members that have been admitted and wait for a worker. This includes members on *standby*, which have found
     /// no worker and leave their permits to other tasks meanwhile. No set is empty.
@@ -132,7 +136,7 @@ impl Permits {
     }
 
     /// Parks the next ready task if its job is full. If no task is ready, moves a parked task back into the lines.
-    /// Returns false if it does neither.
+    /// Returns false if it does neither. `Permits::advance` calls this, and each call makes at most one change.
     pub(super) fn park_or_unpark(&mut self) -> bool {
         let Some(&position) = self.ready.get_min() else { return self.unpark_next() };
         let is_full = self.tasks[&position.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
