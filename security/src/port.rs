@@ -4,6 +4,9 @@
 //! certificates (*authorities*) that issue the clients' certificates. A `FileStamp` notices when a file changes, so
 //! certificates can be renewed without a restart.
 //!
+//! `PortServer` is the node's side of a connection, and `PortClient` is the other side. Both report a bad file with two
+//! helpers: `flaw` describes an error of rustls in words, and `unusable` makes a `FileError` from a path and a reason.
+//!
 //! # Invariants
 //!
 //! * A changed file counts from the next connection on. While it cannot be used, the last content stays in use.
@@ -100,6 +103,7 @@ impl PortServer {
             (None, Some(node)) => node.certificates()?,
             (None, None) => return Err(io::Error::other("this process has no certificate")),
         };
+        // The configuration is built for each connection, so that it has the current content of the files.
         let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let mut config =
             config.map_err(io::Error::other)?.with_client_cert_verifier(clients).with_cert_resolver(certificates);
@@ -156,6 +160,8 @@ impl PortClient {
     pub fn open(authorities: &Path, own: Option<&KeyFiles>) -> Result<Self, FileError> {
         let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let usual = WebPkiServerVerifier::builder_with_provider(roots(authorities)?, provider()).build();
+        // `OrCommonName` makes the usual checks, but compares the host with the certificate's common name if there is
+        // no subject alternative name. rustls calls every custom verifier `dangerous`.
         let verifier = Arc::new(OrCommonName(usual.map_err(|error| unusable(authorities, error))?));
         let config = config.map_err(|error| unusable(authorities, error))?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
@@ -201,10 +207,12 @@ fn with_remedy(error: io::Error) -> io::Error {
     io::Error::other(format!("its certificate cannot be used: {words}"))
 }
 
+/// Reads all certificates of a PEM file (`chain`), and returns them as trusted authorities.
 fn roots(path: &Path) -> Result<Arc<RootCertStore>, FileError> {
     tls::roots(&chain(path)?).map(Into::into).map_err(|error| unusable(path, flaw(&error)))
 }
 
+/// Reads a certificate chain and its private key, and checks that they belong together.
 fn read_certified_key(KeyFiles { certificate, key }: &KeyFiles) -> Result<Arc<CertifiedKey>, FileError> {
     CertifiedKey::from_der(chain(certificate)?, private_key(key)?, &provider()).map(Arc::new).map_err(|error| {
         match error {

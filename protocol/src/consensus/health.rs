@@ -14,18 +14,21 @@
 //! * Links: the age of the latest message that a quorum has answered (`quorum_contact`), minus one heartbeat interval.
 //! * Event loop: the delay of the node's own timer.
 //!
+//! A slow disk needs special care, because the election that follows a transfer must write to the voters' disks. If
+//! they are slow too, the election takes long, and no session can be renewed meanwhile. So the leader first wants proof
+//! that the other disks work: a quorum must have quickly committed entries that its own disk still lacks.
+//!
+//! That proof may never come if the leader has no link to some of the voters, because it may then need its own disk for
+//! every commit. So once its disk has hung for a long time, it transfers without the proof, in case the target reaches
+//! more voters. It still stays if the voters that it does reach show that no quorum has working disks.
+//!
 //! # Invariants
 //!
 //! * A short problem has no effect. A sign must be bad for a while, and it must become clearly good before a new
 //!   problem is counted.
 //! * Transfers for this reason are rare, so that two slow nodes do not pass the leadership back and forth.
 //! * The transfer target has answered recently and holds the whole log. If the leader's disk is the problem, the target
-//!   holds entries that this disk lacks, and a quorum has committed some of them quickly. Otherwise, the votes for the
-//!   target could wait for disks that are slow, too, and no session could be renewed meanwhile. If there is no such
-//!   node, the leader keeps its role.
-//! * A leader that does not reach all voters may be unable to commit without its own disk. If that disk has hung for a
-//!   long time, the leader transfers without such a commit, because the target may reach more voters. It stays if the
-//!   voters that it does reach show that no quorum has working disks.
+//!   holds entries that this disk lacks. If there is no such node, the leader keeps its role.
 
 use std::time::Duration;
 

@@ -1,9 +1,16 @@
 //! The master's handling of task attempts: grants, dispatches, and attempts that are taken back.
 //!
-//! Follow one attempt. The log *grants* it to a worker, under a fencing token (`fence`) that identifies the grant. The
-//! master then enters it into the worker's *ledger*, the list of the attempts that occupy that worker (`on_assigned`),
-//! and sends it to the worker (`dispatch`). When the log has applied the result, `end_grant` frees the slot. Read these
-//! three functions first. The rest of the file handles two kinds of trouble.
+//! An ordinary attempt passes four stages. Read the three functions that are named here first.
+//!
+//! 1. The master chooses a worker, and proposes a *grant* to the log. Meanwhile, it reserves a slot in the worker's
+//!    *ledger*, the list of the attempts that occupy that worker. This happens in other modules.
+//! 2. The log applies the grant, and gives it a fencing token (`fence`) that identifies it. `on_assigned` replaces the
+//!    reservation in the ledger with the attempt.
+//! 3. `dispatch` sends the attempt to the worker.
+//! 4. When the log has applied the worker's result, `end_grant` frees the slot.
+//!
+//! `live_tasks` is the master's view of the unfinished tasks. Its `granted(task)` returns the task's record, its grant
+//! and its `DispatchState`. The rest of the file handles two kinds of trouble.
 //!
 //! # The dispatch is lost
 //!
@@ -22,16 +29,29 @@
 //!
 //! # The worker dies, gives up or exceeds the time limit
 //!
-//! The master then *takes the attempt back*, so that the task can run again. It adds the attempt to `releases`, which
-//! holds such decisions until the log has applied them. `finishes` does the same for reported results, `endings` for
-//! the sessions of workers, and `releasing` for dead processes whose client sessions may end.
+//! The master then *takes the attempt back*, so that the task can run again. Like every decision, this goes through the
+//! log, and waits in one of these fields until the log has applied it:
 //!
-//! The cause of a release decides what it costs the task. `HandedBack` says that the attempt never started. `NotHeld`
-//! says that it may have started, but the task is not to blame. `Evidence` counts the worker's death against the task.
-//! A task fails after too many deaths, and is a *suspect* when one more could fail it.
+//! | field | pending decision |
+//! |---|---|
+//! | `releases` | Take an attempt back, with a `ReleaseCause`. |
+//! | `finishes` | Record the result that a worker has reported. |
+//! | `endings` | End the session of a worker, and with it all its grants. |
+//! | `releasing` | End the client sessions of a dead process. |
+//! | `excuses` | Do not count an earlier release as a death, because the worker was alive. |
+//!
+//! The `ReleaseCause` decides what a release costs the task. `HandedBack` says that the attempt never started.
+//! `NotHeld` says that it may have started, but the task is not to blame. `Evidence` counts the worker's death against
+//! the task. A task fails after too many deaths, and is a *suspect* when one more could fail it.
 //!
 //! The master learns of a death from *evidence*, a closed link and a refused connection, which can mislead
-//! (`on_evidence`), or from *proof*, which cannot (`on_proof`).
+//! (`on_evidence`), or from *proof* that the process has ended, which cannot (`on_proof`). On evidence, each attempt of
+//! the worker goes to `take_back_from_the_dead`, and the first of these cases applies:
+//!
+//! 1. It was never dispatched. It is released as `HandedBack` (`take_back_unheard`).
+//! 2. Its task may survive outages, and the cluster has just had one. It stays, because the worker may return.
+//! 3. It runs at most once. It stays until the worker's session ends, because it may still be running.
+//! 4. Otherwise it is released as `Evidence`, or as `NotHeld` if its task is spared (`take_back_for_death`).
 //!
 //! # Invariants
 //!
@@ -107,7 +127,7 @@ impl Master {
                 self.take_back_for_death(now, task, fence);
             }
         }
-        // End the session. Any attempt may have begun, whatever its fence.
+        // End the session. `Begun` says which of its attempts may have started; the highest fence includes them all.
         self.endings.insert(session, Begun { through: Fence(u64::MAX), fences: Vec::new() });
     }
 
@@ -139,6 +159,7 @@ impl Master {
         // For an external worker, the log names only its node. From here on, the grant names the worker itself.
         let granted = self.with_worker(granted);
         let task = granted.id;
+        // In the worker's ledger, the attempt replaces the slot that was reserved while the grant was in flight.
         let reserved = self.unreserve(task);
         let Some(grant) = granted.assigned else { return };
         self.hold(&granted, &grant, reserved);
@@ -171,6 +192,7 @@ impl Master {
     /// `seen` is the highest fence that the worker has seen. It is `None` if the report is a hello.
     pub(super) fn reconcile(&mut self, report: &WorkerReport, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
+        // An earlier request to stop an attempt, or the worker's response to it, may have been lost.
         self.repeat_stops(node, effects);
         let held: BTreeMap<Fence, Attempt> = report.held.iter().map(|held| (held.fence, held.attempt)).collect_tree();
         let grants = self.grants_of(node);
@@ -180,6 +202,7 @@ impl Master {
                 self.live_tasks.set_dispatch(task, DispatchState::OnThisLink);
                 continue;
             }
+            // The worker lacks this attempt. If it has seen this fence or a later one, the dispatch is not in flight.
             let is_seen = seen.is_some_and(|seen| fence <= seen);
             match dispatch {
                 _ if is_on(Bug::NeverReconciles) => {}
@@ -286,6 +309,7 @@ impl Master {
         }
     }
 
+    /// Repeats a dispatch. The state is reset first, because `dispatch` skips an attempt that it has sent on this link.
     fn dispatch_again(&mut self, task: TaskId, effects: &mut Effects) {
         self.live_tasks.set_dispatch(task, DispatchState::Earlier);
         self.dispatch(task, effects);
@@ -316,7 +340,8 @@ impl Master {
             }
         }
 
-        // Tell the worker to stop, unless the attempt is given up, was never dispatched, or has reported its result.
+        // Tell the worker to stop the attempt. That is needless if the attempt was given up, for example by the worker
+        // itself, if it was never dispatched, or if it has reported its result.
         let cause = self.releases.remove(&(task, grant.fence));
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));
         if !is_given_up && !matches!(dispatch, DispatchState::Never | DispatchState::Judged) {
@@ -439,8 +464,9 @@ impl Master {
         grant.since + timeout + LAST_WORDS + self.profile.heartbeat
     }
 
-    /// Cancels the grant in flight of a task, and returns it.
+    /// Removes the ledger entry that has reserved a slot for a task while its grant was in flight, and returns it.
     fn unreserve(&mut self, task: TaskId) -> Option<Box<LedgerEntry>> {
+        // If the task is a member of a job, it stops counting as a member that is about to start.
         self.live_tasks.members.starting.remove(&task);
         let node = self.live_tasks.reserved_for(task)?;
         self.workers.get_mut(&node)?.ledger.remove(LedgerKey::Reserved(task))

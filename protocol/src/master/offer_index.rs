@@ -3,12 +3,16 @@
 //! In each *placement*, a pass that assigns ready tasks to workers, the master looks for the least loaded worker that
 //! fits a task. This index saves it from checking every worker.
 //!
-//! A worker's **offer** lists its kinds, labels, slots and resources. The index has a **group** of workers for each
-//! kind and each label, so a placement can start with the smallest group that a task's requirements name. A group is
-//! **complete** if it contains all workers.
+//! A worker's **offer** lists its kinds (task types), labels, slots and resources. The index has a **group** of workers
+//! for each kind and each label. Suppose that 1,000 workers run the kind `resize`, and ten of them have the label
+//! `zone=a`. For a `resize` task that requires this label, `narrowest` returns the group of those ten.
 //!
-//! A worker's resources are **spare** if no attempt holds them and the master has not reserved them for a waiting
-//! task. A worker's **load rank** orders it among the workers that can take a task. A *kind* is a task type.
+//! Each group sorts its workers by their **load rank**, so the least loaded one comes first. It also indexes their
+//! **spare** resources, which no attempt holds and the master has not reserved for a waiting task. `set` updates both.
+//!
+//! A group is **complete** if it contains all workers, like the group of `resize` if there are no further workers.
+//! Updating many such groups at each change of a load would be wasteful, so they all share the ranks of the group
+//! `all`. The methods of `AllGroups` handle the moments at which a group becomes complete or stops being so.
 //!
 //! # Invariants
 //!
@@ -80,8 +84,9 @@ pub(super) struct OfferEntry {
 pub(super) struct LoadRank {
     /// True if its slots are taken, and it would only prefetch the task (D44 in `docs/internals/rules.md`).
     pub(super) is_busy: bool,
-    /// The nesting depths at which it accepts no task, because parent tasks wait there. They are compared before the
-    /// load, so a search can skip all workers with the same closed depths in one step.
+    /// The nesting depths of the tasks that it does not accept; a child task is one level deeper than its parent. A
+    /// worker closes a depth because of the parents that wait on it for their children. This field is compared before
+    /// the load, so a search can skip all workers with the same closed depths in one step.
     pub(super) closed: Depths,
     /// The load divided by the slots, as a fixed-point number with 64 binary places, which distinguishes all fractions
     /// of 32-bit numbers. The slots of a busy worker include those for prefetching.
@@ -156,12 +161,14 @@ impl OfferIndex {
     /// Returns the smallest group that contains all workers that meet these requirements. `None` if there is certainly
     /// no such worker.
     pub(super) fn narrowest(&self, requirements: &Requirements) -> Option<&OfferGroup> {
+        // `searched_labels` returns the required labels, in the form under which workers are indexed.
         requirements.searched_labels().try_fold(self.with_kind(&requirements.kind)?, |narrowest, label| {
             Some(std::cmp::min_by_key(narrowest, self.with_label(label)?, |group| group.size()))
         })
     }
 
-    /// Returns the workers with a free slot that have the kind and the first label of these requirements.
+    /// Returns the workers with a free slot that meet the beginning of these requirements: the kind and the first
+    /// label. Further labels and resources are not checked.
     pub(super) fn free_with_beginning(
         &self,
         requirements: &Requirements,
@@ -249,7 +256,8 @@ impl NamedGroups {
         }
     }
 
-    /// Changes each group of an offer, possibly twice. A missing group is created, and an empty one is removed.
+    /// Changes each group of an offer. A missing group is created, and an empty one is removed. `offered_labels` can
+    /// return a label twice, so `change` must be safe to repeat.
     fn change(&mut self, offer: &WorkerOffer, change: impl Fn(&mut OfferGroup)) {
         for kind in &offer.kinds {
             change_entry(&mut self.kinds, kind, &change);

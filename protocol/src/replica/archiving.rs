@@ -11,6 +11,10 @@
 //! * `written`: up to this number, the node has the bundles that still wait for a quorum.
 //! * `complete`: up to this number, the node has all bundles, except for those that no voter has.
 //!
+//! For example, if the bundles up to 10 are stored, a new voter may report `written: 11` and `complete: 4`. It has
+//! written the new bundle 11, but is still copying older files. `written` decides when a bundle is stored, and
+//! `complete` decides whether the voters may change.
+//!
 //! `take_archive_work` feeds the archiver, and `on_archive` receives the reports. `advance_archiving` forwards this
 //! node's report or, on the master, calls `propose_archive_command`. Before the voters change, the master asks
 //! `archive_allows`. During such a change the configuration is *joint*: its two *halves* are the new voters and the old
@@ -48,7 +52,7 @@ pub(super) struct Archiving {
     /// The facts that were last passed to the archiver, as `((stamp, quota), holders)`. The catalog's stamp changes
     /// when a file must be written or removed. The holders are the nodes that must have the files.
     told: Option<((u64, u64), ArchiveHolders)>,
-    /// The losses that the archiver of this node has found.
+    /// The files of which no voter has an intact copy, as the archiver of this node has found them.
     losses: Losses,
     /// This node's report, and the reports that it has received as the leader of `epoch`.
     reports: BTreeMap<NodeId, Report>,
@@ -84,8 +88,8 @@ impl Replica {
         // Send the archiver a new view only if one of these facts differs from what it was last told.
         let (catalog, roster) = (self.state.catalog(), self.state.roster());
         let quota = self.state.quota().0;
-        let is_archiver_up_to_date = self.archiving.told.as_ref().is_some_and(|(stamp, told)| {
-            (*stamp, &told.voters, &told.learners, told.is_dismissed, told.master)
+        let is_archiver_up_to_date = self.archiving.told.as_ref().is_some_and(|(stamp_and_quota, told)| {
+            (*stamp_and_quota, &told.voters, &told.learners, told.is_dismissed, told.master)
                 == ((catalog.stamp(), quota), &roster.voters, &roster.learners, is_dismissed, master)
         });
         if !is_archiver_up_to_date {
@@ -110,7 +114,8 @@ impl Replica {
         }
     }
 
-    /// Adds the lost files to the statistics. These come from the state, which knows nothing about the files.
+    /// Adds the lost files to the statistics. The statistics come from the replicated state, which does not know what
+    /// is on the disks. Cluster versions before 11 do not report losses.
     pub(super) fn with_losses(&self, mut stats: Box<ArchiveStats>) -> Box<ArchiveStats> {
         if self.state.version() >= Version::V11 {
             let Losses { tasks, files, first_files } = self.archiving.losses.clone();
@@ -249,19 +254,19 @@ impl Archiving {
         new: &BTreeSet<NodeId>,
         is_working: impl Fn(&NodeId) -> bool,
     ) -> bool {
-        // `before` and `after` count the old and the new voters that have all files. `None` means no report.
-        let is_complete = |node: &NodeId| self.reports.get(node).map(|report| report.complete >= stored);
-        // A working voter whose report has not arrived yet probably has the files.
-        let before = old.iter().filter(|node| is_complete(node).unwrap_or(is_working(node))).count();
-        let after = new.iter().filter(|node| is_complete(node) == Some(true)).count();
-        if before > 0 || after > 0 {
-            return after >= before.min(quorum(new.len()));
+        // `None` means that the node has sent no report. If that is a working old voter, it probably has the files.
+        let has_all_files = |node: &NodeId| self.reports.get(node).map(|report| report.complete >= stored);
+        let old_copies = old.iter().filter(|node| has_all_files(node).unwrap_or(is_working(node))).count();
+        let new_copies = new.iter().filter(|node| has_all_files(node) == Some(true)).count();
+        if old_copies > 0 || new_copies > 0 {
+            // The change must not reduce the number of complete copies, unless a quorum of the new voters has one.
+            return new_copies >= old_copies.min(quorum(new.len()));
         }
 
-        // No node has all files, so a voter that leaves may have the only copy of some file. A file may also exist only
-        // on a voter that is down. Allow the change once the nodes have copied all that they can from each other, which
-        // shows in reports that all stop at the same file. A report whose `written` is below `stored` is outdated, and
-        // does not count.
+        // No node has all files, for example because one file exists only on a voter that is down. Waiting for a
+        // complete copy could take for ever, but a voter that leaves may have the only copy of another file. So allow
+        // the change once the nodes have copied all that they can from each other, which shows in reports that all stop
+        // at the same file. A report whose `written` is below `stored` is outdated, and does not count.
         let complete_up_to =
             |node| self.reports.get(node).filter(|report| report.written >= stored).map(|it| it.complete);
         let mut leaving = old.iter().filter(|node| is_working(node) && !new.contains(node));
@@ -274,6 +279,7 @@ impl Archiving {
     /// Returns the serial number up to which a quorum of these voters has written the bundles.
     fn written_by_quorum(&self, voters: &[NodeId]) -> u64 {
         let needed = if is_on(Bug::ArchivesOnOneDisk) { 1 } else { quorum(voters.len()) };
+        // With the reports 5, 7 and 9, a quorum of two has written up to the second highest number, 7.
         self.reported(voters, |report| report.written).into_iter().nth_back(needed - 1).unwrap_or(0)
     }
 

@@ -67,11 +67,13 @@ impl TaskDefinition {
         Self { spec, plan: TaskPlan::default(), options: Options::new() }
     }
 
-    /// Returns the definition of a recorded task. If an old release has started a run of a schedule manually, the
-    /// schedule's name is only in the task's `one_per` limit, as `NAME/schedule`.
+    /// Returns the definition of a recorded task, with the facts from all old forms in its options.
     pub(crate) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
         // This also reads the session, the schedule and the replayed task from the idempotency key.
         let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
+        // If an old release has started a run of a schedule manually, the task has no idempotency key that could name
+        // the schedule. The name is then only in its `one_per` key, which keeps the runs of a schedule from
+        // overlapping. That key is `NAME/schedule`, and `OVERLAP` is its suffix.
         let manual_run_key = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
         options.schedule = options.schedule.or_else(|| manual_run_key?.strip_suffix(OVERLAP).map(str::to_owned));
         Self { spec, plan: TaskPlan { limits, ..TaskPlan::default() }, options }.lifted()
@@ -131,7 +133,10 @@ pub(crate) fn recorded<'a>(
     (Cow::Borrowed(task), options)
 }
 
-/// Returns the options that go to a worker with a grant. A record of version 3 has them in labels, which a grant lacks.
+/// Returns the options that the master sends to a worker together with an attempt.
+///
+/// A task that was recorded in version 3 has its tenant and its trace in labels, and labels are not sent to the worker.
+/// So they are converted to options here, but only for a worker whose build supports cluster version 8.
 pub fn dispatched(task: &LiveTask, worker: &WorkerOffer) -> PackedOptions {
     if task.spec.has_encoded_labels() && worker.speaks() >= Version::V8 {
         task.options.clone().or(options_in(&task.spec).into())
@@ -146,10 +151,11 @@ pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
     if let Some(tenant) = options.tenant.take() {
         task.set_tenant(tenant);
     }
+    // The trace is dropped if the task already has the maximum number of labels.
     if let Some(trace) = options.trace.take().filter(|_| task.needs.len() < MAX_LABELS) {
         task.needs.insert(TaskSpec::TRACE.to_owned(), trace);
     }
-    // An option that the idempotency key already encodes needs no label.
+    // The session and the replayed task have no label. They are removed here if the idempotency key encodes them.
     let implied = options_in(task);
     options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
     options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
@@ -215,6 +221,7 @@ pub fn checkpoint_key(task: TaskId) -> String {
 /// Returns the task whose checkpoint a key holds. `None` for any other key.
 pub(crate) fn task_of_checkpoint(key: &str) -> Option<TaskId> {
     let task = TaskId(key.strip_prefix(CHECKPOINTS)?.strip_prefix('t')?.parse().ok()?);
+    // The comparison rejects other spellings of the number, such as `t042`.
     (checkpoint_key(task) == key).then_some(task)
 }
 

@@ -1,15 +1,20 @@
 //! Generates the rounds of a schedule of faults from a seed.
 //!
+//! A chaos test checks that an application's locks, elections and shards stay safe while its nodes fail. It gets its
+//! faults from a `Schedule`, an iterator of `Round`s, and the *runner* injects them into the cluster. A *holder* is a
+//! node whose application holds a lock, a leadership or a shard.
+//!
 //! Each round has one fault, which ends before the next round begins. Faults and victims are drawn like cards from
 //! shuffled decks, so every fault and every node gets its turn before any repeats.
 //!
-//! By default, the first fault is a pause that outlasts a session. It reveals a missing check of the fencing token only
-//! if the victim holds a lock. So it comes before any crash: after a crash, the dead process keeps its locks for a
-//! while, and no live process may hold one. The first shutdown follows, also before any crash, because it should hit a
-//! holder, which runs different code at SIGTERM than a process that is still waiting. These two rounds are the
-//! *opening*.
+//! By default, two fixed rounds come first, the *opening*. Both are useful only if they hit a holder:
 //!
-//! The *runner* is the code that injects the faults of these rounds into a cluster.
+//! 1. A pause that outlasts a session. The holder wakes up after it has lost its lock, which reveals a missing check of
+//!    the fencing token.
+//! 2. A shutdown. A holder runs different code at SIGTERM than a process that still waits for the lock.
+//!
+//! After a crash, the dead process keeps its locks for a while, so there might be no live holder to hit. That is why
+//! the opening comes before any crash.
 //!
 //! # Invariants
 //!
@@ -96,6 +101,8 @@ impl Chaos {
             ranges.into_iter().map(move |range| (fault, range))
         };
         let mut faults = Deck::new(self.faults.iter().copied().filter(is_possible).flat_map(cards_of).collect());
+        // Choose the opening. The last card of a fault has its longest duration. If the test has set the durations, the
+        // pause may not outlast a session, so it is left out.
         let longest = |fault: Fault| faults.all.iter().rfind(|card| card.0 == fault).cloned();
         let long_pause = longest(Fault::Pause).filter(|_| self.fault_duration.is_none());
         let opening = Vec::from_iter(longest(Fault::Shutdown).into_iter().chain(long_pause));
@@ -163,6 +170,7 @@ impl Iterator for Schedule {
         let (calm, duration) = (self.random.within(&CALM) + self.extra_calm, self.random.within(&range));
         self.time_left = self.time_left.saturating_sub(calm.saturating_add(duration));
         self.required_rounds = self.required_rounds.saturating_sub(1);
+        // A fault that outlasts a session or slows a node down is aimed at a holder, which may then lose its lock.
         let is_long = duration > self.session || matches!(fault, Fault::Slow | Fault::ProxyStall);
         let aim = match (is_opening, is_long) {
             (true, _) => Aim::EveryLeader,
@@ -180,6 +188,7 @@ impl Round {
     /// help that it has lost its locks.
     pub(super) fn aim_at(&mut self, node: usize) {
         self.aimed_at = Some(node);
+        // If the node is in `from`, it swaps sides with the first node of `to`, so both sides keep their sizes.
         let (from, to) = match self.fault {
             Fault::KillMajority => (&mut self.victims, &mut self.others),
             _ => (&mut self.others, &mut self.victims),

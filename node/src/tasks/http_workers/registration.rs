@@ -13,7 +13,11 @@
 //!
 //! The lease is decided by the node's worker state machine. `tell` sends an input to that machine, and `hear` handles
 //! its events. For example, `record_sign_of_life` sends `Heard(7)` for the seventh request of a worker, and
-//! `await_renewal` delays the response until the machine has replied with `Renewed(7)` or a higher number.
+//! `await_renewal` delays the response until the machine has replied with `Renewed(7)` or a higher number. The
+//! machine's types call an external worker `Outside`.
+//!
+//! For each attempt of an external worker, a handler runs on this node and waits for the worker's result. To *hand
+//! back* an attempt is to end that handler, and to return the attempt to the cluster without a result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -112,6 +116,7 @@ impl HttpWorkers {
 
         let mut table = self.table.lock();
         self.check(&table, &offer, gets_session)?;
+        // A delayed request must not replace a later stay, and no request may replace a share, which has no address.
         let is_superseded =
             table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves));
         if is_superseded {
@@ -124,7 +129,7 @@ impl HttpWorkers {
 
         // Build the worker's record.
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
-        let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
+        let (moved, brought) = moved.map(|arrival| (arrival.moved, arrival.ran)).unzip();
         // `intake` holds the facts that determine how many slots the worker offers. A worker that is *away* gets no
         // attempts until its next poll. A worker with defaults begins in that state, because no attempt may be granted
         // before its first poll has declared the defaults.
@@ -148,6 +153,7 @@ impl HttpWorkers {
             token,
             polls: 0,
             recent_exchanges: RecentExchanges::default(),
+            // `news` wakes the worker's requests that wait for attempts. All shares use the same notification.
             news: if gets_session { Arc::default() } else { Arc::clone(&self.news) },
             has_heartbeats: moved.is_some(),
             stay,
@@ -157,6 +163,7 @@ impl HttpWorkers {
         let changed_address = worker.address();
         let replaced = table.workers.insert(id.clone(), worker);
         if gets_session {
+            // `secrets` finds a worker's secret id from its public id.
             table.secrets.insert(address.worker, id.clone());
             if offer.label.is_empty() {
                 offer.label = api::types::short(address.worker);
@@ -166,12 +173,14 @@ impl HttpWorkers {
             // would otherwise count as failures.
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         }
+        // Hand back the attempts that no worker has or may fetch any more. For a share, `update` also adds the new
+        // slots to the node's offer.
         if let Some(replaced) = replaced {
             self.hand_back_unserved(&mut table, replaced.address());
         }
         self.update(&mut table, changed_address);
 
-        // Begin its lease.
+        // Begin its lease, and start its watch. `vital` stops the node if that async task panics.
         let sign = self.record_sign_of_life(&mut table, &id, token)?;
         drop(table);
         tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, renewals)));
@@ -209,6 +218,7 @@ impl HttpWorkers {
     async fn await_brought(&self, id: &str) {
         let Some(news) = self.table.lock().workers.get(id).map(|worker| Arc::clone(&worker.news)) else { return };
         loop {
+            // Subscribe before the check, so that a handler that starts in between is not missed.
             let mut news = pin!(news.notified());
             news.as_mut().enable();
             let is_missing = {
@@ -228,6 +238,7 @@ impl HttpWorkers {
     pub(crate) fn hear(&self, address: Address, event: ExternalWorkerEvent) {
         let mut table = self.table.lock();
         let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = table.at(address) else { return };
+        // The events that leave the worker registered return early. All others reach the removal below.
         match event {
             ExternalWorkerEvent::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
             ExternalWorkerEvent::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
@@ -255,6 +266,8 @@ impl HttpWorkers {
         }
     }
 
+    /// Notes a request of a worker, and passes it on to the state machine unless the worker is a share. Fails if the
+    /// worker is unknown, or has registered with another token.
     fn record_sign_of_life(
         &self,
         table: &mut HttpWorkerTable,
@@ -292,6 +305,7 @@ impl HttpWorkers {
         if let Some(label) = labels.keys().find(|label| label.starts_with("tenure.")) {
             return invalid(format!("the label `{}` is reserved for Tenure", label.escape_debug()));
         }
+        // The worker's labels count together with this node's own labels, and resources lower their limit.
         let label_count = self.own_labels.iter().chain(labels.keys()).collect_tree::<BTreeSet<_>>().len();
         let labels_max = offer.max_labels();
         if !resources.is_empty() && label_count > labels_max {
@@ -380,6 +394,7 @@ fn stalled_registration() -> Diagnostic {
 /// Returns the public id of a worker. It is a hash of the worker's secret id and its token, so every node derives the
 /// same id.
 pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
+    // The id is the first eight bytes of `hash(hash(secret) XOR token)`, and is never zero.
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(secret.bytes()).for_each(|(byte, of_secret)| *byte = of_secret);
     let mut mixed = security::token_hash(&bytes);

@@ -15,7 +15,8 @@ annotation. The receiver leaves such a ``total`` as it is. A field that the clai
 so the receiver converts or refuses it if it does not fit there.
 
 A *model* is a class of pydantic. A ``Shape`` is a parsed annotation, which can restore a value to the annotated type. A
-*misfit* is a value that its annotation does not describe. Warnings for the log are collected in ``remarks``.
+*misfit* is a value that its annotation does not describe. Warnings for the log are collected in ``remarks``. ``PLAIN``
+is the set of the scalar types that JSON has, such as ``int`` and ``str``.
 """
 
 from __future__ import annotations
@@ -90,7 +91,12 @@ class Layout:
         return True
 
     def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
-        """Return a received field as annotated. Raises :class:`ValueError` for a mismatch that the claims rule out."""
+        """Return the value to store in a field of a received object.
+
+        A value that has the annotated type is returned as it is. Any other value is converted if the claims prove that
+        the code has changed, and :class:`ValueError` is raised if that is impossible. Without this proof, or if the
+        mismatch is a :class:`_Doubt`, the value stays as it was sent, with a warning.
+        """
         # If the field has matched the sender's annotation, a mismatch here proves that the code has changed.
         matched_at_sender = has_matched(claims, self._claim_key(name), self._texts[name])
         try:
@@ -110,16 +116,19 @@ class Layout:
         """Add the attributes of an instance that do not match this class to the claims of a call."""
         for name, value in attributes.items():
             if name not in self.shapes:
+                # The attribute is no field, so the application has added it to this instance.
                 if self._extra != "allow":
                     claims["attributes"] = sorted({*claims.get("attributes", ()), self._claim_key(name)})
             elif type(value) not in self.shapes[name].unchanged and not self._is_as_annotated(name, value):
+                # The value does not fit its annotation. `unchanged` is only a shortcut: the types that always fit.
                 claims.setdefault("unchecked", {})[self._claim_key(name)] = MISMATCH
             elif name in self._unresolved:
                 # The field could not be checked, but the receiver can compare the annotation's text with its own.
                 claims.setdefault("unchecked", {}).setdefault(self._claim_key(name), self._texts[name])
             if self._stores_enum_values and name in self.shapes:
-                # The encoder has seen only numbers. Adding their members to `objects` puts the members' names into the
-                # claims, so that the receiver notices if its enum has other numbers.
+                # `objects` collects the objects that the encoder has met, and the names of the enum members among them
+                # go into the claims. This model stores only the members' numbers, so the members are added here. The
+                # receiver then notices if its enum has other numbers.
                 objects.add([*self._members_in(name, value)])
 
     def positional_fields(self, instance: Any) -> Iterator[AnnotatedValue]:
@@ -178,7 +187,7 @@ class Layout:
             restored = self._validated(name, value, notes.mismatched_part)
         elif notes.misfit:
             raise (_Doubt if notes.is_doubtful else ValueError)(notes.misfit)
-        # A distance of zero means that every part had exactly its annotated type.
+        # `distance` measures how far the value was from its annotation. It is zero if every part had the exact type.
         return value if not notes.distance or _is_same(restored, value) else restored
 
     def _validated(self, name: str, value: Any, mismatched_part: Any) -> Any:
@@ -232,8 +241,10 @@ def _is_same(restored: Any, value: Any) -> bool:
         return True
     if plain_type(restored) is not plain_type(value):
         return False
-    if isinstance(value, Mapping):
+    if isinstance(value, Mapping):  # Compare the keys, and then the values.
         return all(map(_is_same, restored, value)) and all(map(_is_same, restored.values(), value.values()))
     if isinstance(value, (list, tuple)):
         return all(map(_is_same, restored, value))
+    # A new set counts as changed, because equal sets can have items of other types, as in `{1} == {1.0}`. The result
+    # of `==` is compared with `True`, because an array returns no boolean.
     return (restored == value) is True and not isinstance(value, (set, frozenset))

@@ -64,6 +64,7 @@ class Supervisor:
         self._ttl = ttl
         self._name = name
         self._labels = dict(labels)
+        #: The fields of the registration that describe the worker's resources, such as its GPUs.
         self._offer = offer
         self._reloads = reloads
         #: Watches the source files that the children have imported.
@@ -96,7 +97,7 @@ class Supervisor:
                 self._is_stopping = threading.Event()
 
     def _on_change(self, files: str) -> bool:
-        """Handle changed files. Returns true if further changes matter."""
+        """Reload or warn after source files have changed. Returns true to keep watching; a warning is given once."""
         if self._reloads:
             self._notes.event(f"{files} changed; reloading after the running tasks")
             self._is_stopping.set()
@@ -127,6 +128,7 @@ class Supervisor:
         try:
             pool.open(self._is_stopping)
         except TenureError as error:
+            # Waiting helps only if the worker reloads, and knows at least one file to watch.
             if not (self._reloads and self._sources):
                 raise
             for line in (*f"error: {error}".splitlines(), "waits for a change of the files"):
@@ -143,6 +145,8 @@ class Supervisor:
             self._registration, http = registration, registration.link.http
             self._notes.event(f"runs {', '.join(ready.kinds)} for the node at {registration.link.node}")
             self.is_registered.set()
+            # `defaults` has the options from the tasks' decorators. An old node ignores them, and lacks this field in
+            # its response.
             if ready.defaults and not registration.link.registered.get("knows_retries"):
                 self._notes.event("upgrade that node: tasks submitted by name lack the options of their decorators")
             registration.serve(self._is_stopping)
@@ -156,9 +160,11 @@ class Supervisor:
                 return Registration(http, description, pool, self._notes)
             except TenureError as error:
                 if self.is_registered.is_set() and is_transient(error):
+                    # The worker was registered before, so it retries without a limit. It prints each new error.
                     if str(error) != last_error:
                         self._notes.event(str(error))
                 elif not may_be_starting(error) or now() >= deadline:
+                    # The error does not look like a node that is still starting, or the first wait has timed out.
                     raise
                 elif last_error is None:
                     self._notes.event(f"waits up to {FIRST_NODE_TIMEOUT:g} s for a node: {error}")
@@ -212,6 +218,8 @@ def process_plan(
     # With `processes` but without `slots`, a process has one slot, and further `async` functions may wait in it.
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
     wanted = None if kinds is None else list(kinds)
+    # `Setup` is the first message to each child. With `takes_all`, a child also runs the tasks of the modules that
+    # `modules` import. It measures its memory only if there is a limit.
     setup = Setup(
         list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all, children=processes or 1
     )
@@ -223,11 +231,12 @@ def process_plan(
         child_setup = setup._replace(is_alone=is_alone, checks_schedules=checks_schedules and listener.ready is None)
         return ChildProcess(child_setup, listener, env, limits)
 
+    default_slots = SLOTS if processes is None else 1
     return Plan(
         launch=launch,
         has_processes=True,
         children=1 if processes is None else processes,
-        slots=slots if slots is not None else SLOTS if processes is None else 1,
+        slots=default_slots if slots is None else slots,
         max_tasks=max_tasks,
         max_memory=max_memory,
         stop_wait=stop_wait,

@@ -1,10 +1,14 @@
 """One run of the code of a step, and the fields that store its outcome.
 
-``Workflow.step`` creates a :class:`CodeRun` for each try of a step without a stored outcome. The *code* is the function
-that the application has passed to ``step``. It may be blocking or ``async``, and may have a time limit.
+Suppose that a workflow calls ``step("pay", pay, order)``, and no outcome is stored for ``pay`` yet. The call
+``pay(order)`` is the step's *code*. It may be blocking or ``async``, and may have a time limit. For each try,
+``Workflow.step`` creates a :class:`CodeRun` and calls its ``run``. ``outcome`` then encodes the value or the error.
 
-While the code runs, ``steps.within`` makes a ``RunningStep`` the current step, which collects the code's effects. A
-``Mistake`` is a wrong use of the API. It is raised to the caller, and is never stored as the outcome of the step.
+While the code runs, ``steps.within`` makes a ``RunningStep`` the current step. That object collects the code's effects,
+the changes to keys and counters that are committed together with the step's value.
+
+A ``Mistake`` is a wrong use of the API. It is raised to the caller, and is never stored as the outcome of the step.
+The functions after the class detect further mistakes, before or after the code has run.
 """
 
 from __future__ import annotations
@@ -84,16 +88,19 @@ class CodeRun:
         """Return the fields of the request that stores the outcome: the value or the error, effects and duration."""
         step = self.step
         took = {"took_ms": int((time.monotonic() - self._began) * 1000)}
-        texts = {"output": _output_of(step.name, self._value)} if self.error is None else error_fields(self.error)
+        result = {"output": _output_of(step.name, self._value)} if self.error is None else error_fields(self.error)
+        # `sys.modules` is in the order of the imports, so the new modules are at its end.
         if len(sys.modules) > self._module_count:
-            _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(texts.values()))
+            _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(result.values()))
         effects = {"effects": _effects_of(step)} if step.effects and self.error is None else {}
-        return {**texts, **effects, **took}
+        return {**result, **effects, **took}
 
     def _run_blocking(self) -> ValueAndError:
         if self._timeout is None:
             return self._call_code()
-        if not wait([thread := self._start_thread()], self._timeout).done:
+        # The code runs in another thread, so that this thread can stop waiting for it at the time limit.
+        thread = self._start_thread()
+        if not wait([thread], self._timeout).done:
             raise asyncio.TimeoutError
         return thread.result()
 
@@ -122,8 +129,9 @@ class CodeRun:
             return None, error
 
     def _start_thread(self) -> Future[ValueAndError]:
-        # The code runs in a pool, because a worker can interrupt a call there. Each run has its own pool, because the
-        # wait in the queue of a shared one would count towards the time limit.
+        # A worker wraps `ThreadPoolExecutor.submit`, so that it can interrupt the call when the attempt must stop. The
+        # code therefore runs in a pool instead of a plain thread. Each run has its own pool, because the wait in the
+        # queue of a shared one would count towards the time limit.
         pool = ThreadPoolExecutor(1, thread_name_prefix="step")
         self._thread = pool.submit(copy_context().run, self._call_code)
         pool.shutdown(wait=False)
@@ -184,6 +192,7 @@ def _output_of(name: str, value: Any) -> str:
 
 
 def _effects_of(step: RunningStep) -> Any:
+    """Return a copy of the effects of a step. Raises :class:`Mistake` if they cannot be encoded as JSON."""
     try:
         return json.loads(json.dumps(step.effects))
     except Exception as error:
@@ -191,7 +200,10 @@ def _effects_of(step: RunningStep) -> Any:
 
 
 def _warn_of_imports(name: str, modules: list[str], stored: str) -> None:
-    """Warn of a stored class whose module only the step has imported. A later process skips the step and its import."""
+    """Warn if the stored outcome names a class from one of the ``modules`` that the step's code has imported.
+
+    A later attempt skips the step, and so also its import. In a new process, the class may then be unknown.
+    """
     for module in modules:
         # The stored JSON names a class by a string that begins with its module and a colon.
         if f'["{module}:' in stored:

@@ -4,7 +4,12 @@
 //! expensive. A route therefore checks the text against a `Shape` before it parses it. The shapes of the requests are
 //! in `shapes`.
 //!
-//! The check reads the text once and builds nothing. It stops at the first entry beyond a limit.
+//! For example, the request `{"tasks": [{…}, {…}]}` could have the shape `Object(&[("tasks", List(limit, &TASK))])`.
+//! The check then counts the entries of `tasks`, checks each against the shape `TASK`, and skips all other fields.
+//!
+//! The check reads the text once and builds nothing. `Shape::check` passes a `ValueWalk` to serde_json, which calls the
+//! `visit_…` method for the value that it finds. A list or an object starts a further `ValueWalk` for each entry. At
+//! the first entry beyond a limit, the walk stores the refusal in `ShapeTally`, and ends the reading with an error.
 //!
 //! # Invariants
 //!
@@ -119,6 +124,8 @@ impl<'de> Visitor<'de> for ValueWalk<'_> {
         f.write_str("a list or an object")
     }
 
+    /// Accepts `null`, as for an optional list. A number or a boolean has no method here and ends the check, because
+    /// the parser will fail at the same value.
     fn visit_unit<E: de::Error>(self) -> Result<(), E> {
         Ok(())
     }
@@ -160,7 +167,7 @@ impl<'de> Visitor<'de> for ValueWalk<'_> {
     }
 }
 
-/// Reads the name of one of these fields, and returns the shape of its value.
+/// Reads the name of a field, and returns the shape that this list gives for it. A field that is not listed is plain.
 struct FieldShape(&'static [(&'static str, Shape)]);
 
 impl<'de> DeserializeSeed<'de> for FieldShape {

@@ -6,13 +6,17 @@
 //!
 //! A task without steps is treated in the same way, because it may be a workflow that had not begun yet.
 //!
-//! The state records this with *in-doubt marks*, each of which is a pair of an `InDoubtMark` and a task id:
+//! Work is *in doubt* if the lost cluster may already have done it. The state records this with *in-doubt marks*, each
+//! of which is a pair of an `InDoubtMark` and a task id:
 //!
 //! * `AllSteps`: the steps of all tasks up to this id, and of their descendants, are in doubt. A restore or a recovery
 //!   puts one such mark on the newest task id, so the *inherited* tasks need not be marked one by one.
 //! * `Steps`: the same for a single task. A later replay of an inherited task needs it, because it has a greater id.
 //! * `Start`: the task is held until an operator decides.
 //! * `Replay`: a replay of this finished task gets the mark `Start`.
+//!
+//! The restore or recovery calls `inherit_workflows`. Afterwards, `in_doubt_mark_of_new` chooses the mark for each task
+//! that is submitted.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +44,8 @@ impl InDoubtMarks {
 }
 
 impl Tasks {
-    /// Returns true if any task, or its replay, may still run a step. That is possible unless all tasks are done.
+    /// Returns true if any task may still run a step, so that a restore must put the steps in doubt. Even a task that
+    /// has finished without a result counts, because it may be replayed. Cluster versions before 8 have no steps.
     pub(crate) fn may_take_steps(&self) -> bool {
         self.version >= Version::V8 && self.records.counts().done < self.records.len() as u64
     }
@@ -88,8 +93,9 @@ impl Tasks {
     /// Returns the in-doubt mark for the replay or retry of the task `ended`.
     pub(in crate::tasks) fn in_doubt_mark_of_replay(&self, ended: TaskId) -> Option<InDoubtMark> {
         let is_inherited = self.is_inherited(ended);
-        // An undo task of an inherited workflow may have been dropped by an operator, because the work should stay
-        // done. A replay would repeat that work with new idempotency keys, so it is held.
+        // Suppose that an inherited workflow has charged a card and failed, so its refund was held. An operator may
+        // have dropped the refund because the charge should stay, and the refund then counts as a failed undo task. A
+        // replay would charge the card again with a new idempotency key, so it is held.
         if self.in_doubt.has(InDoubtMark::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
             Some(InDoubtMark::Start)
         } else {

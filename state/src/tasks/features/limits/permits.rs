@@ -23,18 +23,29 @@
 //! the same three parts: `set_stage` changes the task's record, `leave_stage` takes the task out of the indexes of its
 //! old stage, and `enter_stage` adds it to the new stage's indexes.
 //!
-//! The other stages and the child modules keep a task that cannot start from blocking the tasks behind it. A waiting
-//! task passes `keys`, `lanes` and `gates`, in this order, before it enters the `lines`:
+//! # Tasks that cannot start
 //!
-//! | module | handles a task that … | its stage |
-//! |---|---|---|
-//! | `keys` | has the same `one_per` key as a running task; such tasks run one at a time | |
-//! | `lanes` | needs the same workers as a task that has found none | |
-//! | `gates` | belongs to a job that is at its own limit | `Parked` |
-//! | `recall` | has its permits, but must return them before it has found a worker | `Paused` |
-//! | `standby` | has its permits, but finds no free worker (since cluster version 9) | `Standby` |
-//! | `several` | is first in one line, but waits for another limit (since cluster version 9) | `Behind`, `Collecting` |
-//! | `claims` | would starve because of `standby` or `several` | |
+//! A task that cannot start must not block the tasks behind it, or sit on permits that they could use. Each such case
+//! has a child module. This file only calls their methods where a task changes its stage.
+//!
+//! Three modules keep a waiting task out of the lines. A task passes them in this order:
+//!
+//! * `keys`: of the tasks with the same `one_per` key, such as `customer-7`, only one may run at a time. So only the
+//!   next one of them is in the lines.
+//! * `lanes`: new tasks with the same limits and the same need for a worker form a *lane*, of which only the first task
+//!   is in the lines. If it finds no worker, the others do not try.
+//! * `gates`: if a job already runs as many members as it may, its next member leaves the lines, and is `Parked`.
+//!
+//! Four modules handle a task that has reached the front:
+//!
+//! * `recall`: an admitted task returns its permits, for example to a task with a higher priority. If no worker can
+//!   run it at all, it is `Paused`.
+//! * `standby`: an admitted task finds all its workers busy. It is on `Standby`, and other tasks use its permits
+//!   meanwhile (since cluster version 9).
+//! * `several`: a task is first in one line, but another of its limits is full. It waits `Behind` only that limit, and
+//!   then returns to all its lines as `Collecting` (since cluster version 9).
+//! * `claims`: a task that keeps missing its turn in the last two cases gets a *claim*, which makes each of its limits
+//!   keep a permit for it.
 //!
 //! # Invariants
 //!
@@ -118,8 +129,9 @@ pub(in crate::tasks) struct Permits {
     /// A limit's *rate* allows a number of starts in each *window* of time. These are the limits whose rate is used up
     /// or nearly so, by the end of their window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
-    // The remaining indexes belong to the child modules of the same names. The table at the top describes most of them.
+    /// The requirements that the tasks have of a worker, and which of them no worker meets.
     needs: Needs,
+    // The next five fields are the indexes of the child modules that the comment at the top describes.
     recalls: Recalls,
     gates: Gates,
     lanes: Lanes,
@@ -128,7 +140,7 @@ pub(in crate::tasks) struct Permits {
     version: Version,
     /// The size of the unfinished tasks, in bytes.
     backlog: u64,
-    /// Size of everything else, in bytes.
+    /// The size of the limits and the finished tasks, in bytes.
     others: u64,
     /// Size of the limits that are set, by the prefixes of their names.
     by_prefix: PrefixBytes,
@@ -153,6 +165,7 @@ impl Permits {
     /// Switches to the rules of a cluster version, and rebuilds the indexes that depend on it.
     pub(in crate::tasks) fn begin_version(&mut self, version: Version) {
         self.version = version;
+        // The version decides at which count of starts a rate is treated as used up.
         let window_ends =
             self.accounts.iter().filter_map(|(name, it)| Some((it.awaited_window_end(version)?, name.clone())));
         self.used_up = window_ends.collect();
@@ -225,7 +238,8 @@ impl Permits {
             return;
         }
         self.backlog += task.weight();
-        // A task with this rank keeps its `one_per` key reserved between its attempts (see `keys`).
+        // `Begun` is the rank of a schedule's run that has begun its steps. It keeps its `one_per` key reserved between
+        // its attempts, so that the next run cannot start in the middle of it.
         if task.rank == KeyRank::Begun {
             self.reserve(id, KeyRank::Begun, true);
         }
@@ -302,6 +316,7 @@ impl Permits {
         }
         if let Some((_, task)) = self.set_stage(id, PermitStage::Running) {
             self.end_first_try(id);
+            // The start counts against the rate of each limit.
             task.names.iter().for_each(|name| self.change_account(name, |account| account.start(now)));
             // A waiting task can take the `one_per` key from an admitted task, but not from one that has started.
             if let Some(key) = &task.one_per {
@@ -350,6 +365,7 @@ impl Permits {
 
     /// Sets or removes a limit.
     pub(in crate::tasks) fn set(&mut self, name: &str, limit: Option<Limit>) {
+        // A limit counts against the quota only while it is set.
         let bytes = LIMIT_BYTES + name.len() as u64;
         let [before, after] = [self.limit(name), limit].map(|limit| if limit.is_some() { bytes } else { 0 });
         self.others = self.others - before + after;
@@ -394,7 +410,7 @@ impl Permits {
     fn set_stage(&mut self, id: TaskId, stage: PermitStage) -> Option<(PermitStage, Arc<LimitedTask>)> {
         let before = self.tasks.get(&id)?.stage;
         let task = self.edit(id, |task| task.stage = stage)?;
-        // Move the task between the indexes that the child modules keep for each stage.
+        // `recall` and `gates` index the tasks by stage. Remove the task under its old stage, and add it under the new.
         self.set_indexed(id, &task, before, false);
         self.set_indexed(id, &task, stage, true);
         if !stage.may_have_claim() {
@@ -459,7 +475,9 @@ impl Permits {
         }
     }
 
-    /// Adds a task to the waiting tasks. With a `one_per` key, it first waits in the queue of that key.
+    /// Adds a task to the waiting tasks. `set_waiting` passes it through `lanes` and `gates` into the lines. A task
+    /// with a `one_per` key only joins the queue of that key, and `change_key` calls `set_waiting` for the next task
+    /// there.
     fn start_waiting(&mut self, id: TaskId, task: &LimitedTask) {
         // `turns` must list the task, because the next task of its tenant lines up behind it.
         self.note_turn(id, task, true);
@@ -470,7 +488,7 @@ impl Permits {
         }
     }
 
-    /// Takes a task out of the line.
+    /// Removes a task from the waiting tasks, which reverses `start_waiting`.
     fn stop_waiting(&mut self, id: TaskId, task: &LimitedTask) {
         self.note_turn(id, task, false);
         let place = task.key_position(id);

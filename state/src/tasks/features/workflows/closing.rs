@@ -12,9 +12,20 @@
 //!
 //! The children of a step form a job, which the task *owns*. A task's *standing* says whether it sleeps, is paused or
 //! is closing. Undo tasks have two sources: steps, and the *undo records* that an attempt has stored outside of steps.
+//! `Tasks::undo` links the two tasks while an undo task is unfinished: `task_of(order)` returns the refund, and
+//! `undone_by(refund)` returns the order.
+//!
+//! # Failed undo tasks
+//!
+//! If the refund ends without a result, `note_failed_undo` marks the order's step, and `failed_undos` then leads from
+//! the refund to that step. An operator may replay the refund, which may read the step's value. So the order's record
+//! must not expire yet (`awaits_undo_replay`). When the refund has succeeded, `review_undone` lets it expire.
+//!
+//! # Names
 //!
 //! The type `Step`, and parameters of that type, are the context of the command that is being applied. Everywhere else,
-//! a step is a step of a workflow. `by` is an undo task: the task by which a step is undone.
+//! a step is a step of a workflow. `by` is an undo task: the task by which a step is undone. `settle` checks again
+//! whether a task's record may expire.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -96,6 +107,7 @@ impl Tasks {
         // Updates the counts of the task's job, in which it has counted as stopping.
         self.follow_member(id);
         self.free_record_and_followers(id, self.expiry_of(id).expect("a closing task has ended"));
+        // The `one_per` key was reserved for the undo tasks while the task was closing.
         self.permits.reserve_key(id, false);
         // The task's entry in `permits` stays if a replay, or a retry of its job, could run the task again.
         if !self.is_repeatable(id) {
@@ -132,6 +144,7 @@ impl Tasks {
 
     /// Records that the undo task `by` has ended without a result, if it belongs to a step of the task `id`.
     fn note_failed_undo(&mut self, id: TaskId, by: TaskId) {
+        // Every name sorts after the empty one, so this searches all steps of the task.
         let undone = self.workflows.steps_after(id, "").find(|stored| stored.record.undone_by == Some(by)).cloned();
         if let Some(stored) = undone {
             self.workflows.edit(id, &stored.record.name, |stored| stored.record.has_failed_undo = true);
@@ -148,7 +161,8 @@ impl Tasks {
         failed.any(|by| self.records.contains_key(&by))
     }
 
-    /// Returns the [`StepRecord::failed_undos_in_children`] of the steps of a task, by their names (W27).
+    /// Returns the failed undo tasks among the descendants of a failed task (W27). The key is the name of the task's
+    /// step that leads to the descendant. Each entry has the descendant's step that was not undone, and the undo task.
     ///
     /// Suppose that a child has charged a card and failed, and that its refund has failed too. A replay of the parent
     /// would charge the card again, so the operator must be told to replay the refund first.
@@ -201,6 +215,7 @@ impl Tasks {
         let mut bytes = 0;
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(&task) = self.workflows.discarded.get_min().filter(|_| bytes < MAX_STEP_VALUES) else { break };
+            // Remove one row of the task: a step, or a signal from its `inbox` if no step is left.
             let first = self.workflows.steps_after(task, "").next().cloned();
             if let Some(stored) = first {
                 self.discard_step(task, &stored.record);

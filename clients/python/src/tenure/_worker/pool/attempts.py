@@ -12,15 +12,21 @@ The rest of the file handles deviations: ``stop`` ends functions early, ``on_chi
 and ``_run_timers`` does whatever is due later. To *hand back* an attempt is to return it to the cluster without an
 outcome. To *retire* a child is to give it no more attempts, so that it ends after its last one.
 
-An attempt that waits for other tasks, a *parent*, lends its slot. If it blocks its process meanwhile, it *holds* that
-process, and the pool starts another one.
+Four special cases explain most of the conditions in the code.
 
-If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They are all
-handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a suspect gets
-its own process, a *quarantine* process, so that only the guilty task fails.
+**Waiting parents.** An attempt that waits for other tasks, a *parent*, lends its slot to another attempt. But if each
+process has only one slot (``Plan.isolates``), a parent that is not ``async`` still blocks its process. It then *holds*
+that process and is listed in ``State.holders``, and the pool starts another process.
 
-The time limit of an attempt runs from its poll. So an attempt with a limit does not wait for the start of a process. It
-is handed back, and the pool accepts no attempts until that process is ready.
+**Leftover programs.** A function with GPUs may return while programs that it has started still run. Its outcome is then
+kept in ``Run.withheld``, and is reported only when the child and these programs have ended.
+
+**Crashes.** If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They
+are all handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a
+suspect gets its own process, a *quarantine* process, so that only the guilty task fails.
+
+**Slow starts.** The time limit of an attempt runs from its poll. So an attempt with a short limit does not wait for the
+start of a process. It is handed back, and the pool accepts no attempts until that process is ready.
 """
 
 from __future__ import annotations
@@ -103,7 +109,8 @@ class Pool:
         #: Tracks the attempts of the last poll, which form a *round*; see :meth:`await_round`.
         self._rounds = Rounds(lock)
         self._children = self._processes.states
-        #: The calls of ``on_abort`` hooks that wait for a healthy child. No attempt begins meanwhile, so they are few.
+        #: The calls of ``on_abort`` hooks that wait for a healthy child. Such a hook runs after a task has ended
+        #: permanently, for example by a crash. No attempt begins while no child is healthy, so the list stays short.
         self._aborted: list[Aborted] = []
 
     def open(self, is_stopping: threading.Event) -> None:
@@ -149,16 +156,20 @@ class Pool:
 
     def room(self) -> int:
         """Return the number of attempts that can begin."""
-        free = busy = held = 0
+        free_slots = busy_slots = held_processes = 0
         for state in self._children.values():
             # `expected` is a task that was handed back because this child is still starting.
             if state.expected and not state.is_ready:
                 return 0
-            free += self._processes.room(state) if state.is_serving else 0
-            busy += state.busy
-            held += bool(state.holders)
-        # `held` counts the processes that waiting parents block. Together with the busy ones, they have a limit.
-        return min(free, self.slots - busy, self._processes.limit - held - busy if held else free)
+            free_slots += self._processes.room(state) if state.is_serving else 0
+            busy_slots += state.busy
+            held_processes += bool(state.holders)
+        room = min(free_slots, self.slots - busy_slots)
+        if not held_processes:
+            return room
+        # Parents hold processes only if each process has one slot, so each busy slot is a busy process. The number of
+        # held and busy processes together is limited.
+        return min(room, self._processes.limit - held_processes - busy_slots)
 
     def blocking_parents(self) -> list[Run]:
         """Return the waiting attempts if they hold as many processes as the pool may have."""
@@ -181,6 +192,7 @@ class Pool:
         # The messages were only queued, so that each child wakes once for all of them.
         for child in self._children:
             child.send()
+        # If parents hold processes, start the replacements that are missing.
         if self._processes.held():
             self._processes.replenish()
         self._rounds.begin(runs)
@@ -206,7 +218,8 @@ class Pool:
         state.lease = self._lease
         state.runs[run.start.fence] = run
         state.given += 1
-        # The child has reached its maximum number of tasks, or it was started with variables for this suspect.
+        # A child retires after its maximum number of tasks. It also retires if this attempt is a suspect with its own
+        # environment variables, so that no other attempt joins it.
         if state.given == self._plan.max_tasks or (is_suspect and state.env):
             self._retire(child, state)
         return True
@@ -232,7 +245,8 @@ class Pool:
         # A child is admitted, which lets it start, only when no earlier process has one of its GPUs. That process may
         # spend `EXIT_TIME` in the exit handlers of the application.
         wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
-        # `may_repeat` means that the task is known to run again after a hand-back. Any other attempt must wait.
+        # `may_repeat` means that the task is known to run again after a hand-back. Any other attempt must wait, and so
+        # does an attempt without a time limit, whose `timeout` is zero.
         return not (start.may_repeat and 0 < start.timeout * START_WAIT_SHARE_MAX < wait)
 
     def renew(self, lease: Lease) -> None:
@@ -257,7 +271,7 @@ class Pool:
         return self._stops.kill_by(run)
 
     def progress(self, run: Run) -> Progress | None:
-        """Return the progress of an attempt, or the text about the neighbour that its stop waits for."""
+        """Return the progress of an attempt. While its kill waits for a neighbour, return a notice about that."""
         return self._stops.notice(run) or run.progress
 
     def recall(self, runs: list[Run], why: str, grace: float) -> None:
@@ -297,6 +311,7 @@ class Pool:
             elif isinstance(message, Sources):
                 self.on_sources(message.files)
             elif isinstance(message, Request):
+                # The function needs a call to the node. The run's owner makes it, and sends the response to the child.
                 with self.changed:
                     run = state.runs.get(message.fence)
                 if run is not None:
@@ -325,14 +340,14 @@ class Pool:
                 self._processes.pause(state.broken or f"its process {end}")
                 if state.expected is not None:
                     # A task was handed back to wait for this process, which has failed to start. It is no suspect.
-                    self._suspects.note(state.expected, False)
+                    self._suspects.note(state.expected, is_suspect=False)
             for run in runs:
                 self._stops.forget(run)
                 run.has_lost_process = not run.withheld
                 # The attempt becomes a suspect if its process was shared. If the process was not even ready, the
                 # attempt is noted as innocent.
                 if not run.withheld and (len(runs) > 1 or self._plan.slots > 1 or not state.is_ready):
-                    self._suspects.note(run.start.task, state.is_ready)
+                    self._suspects.note(run.start.task, is_suspect=state.is_ready)
             self._timer_wakeup.set()
             self.changed.notify_all()
 
@@ -344,7 +359,9 @@ class Pool:
                 run.end(run.withheld)
             elif run.is_stopped:
                 run.end(Failed(run.start.fence, "it did not stop, so its process was ended"))
-            elif state.env and cannot_start:  # The variables may be the cause, so each attempt might end like this.
+            elif state.env and cannot_start:
+                # The attempt's own environment variables may be the cause. A hand-back could then repeat for ever, so
+                # the attempt fails, with the last line of the error.
                 cause = (state.broken or f"it {end}").strip().rpartition("\n")[2]
                 why = f"the worker cannot start a process with its resources: {cause}"
                 run.end(Failed(run.start.fence, why, trace=state.broken or ""))
@@ -359,7 +376,8 @@ class Pool:
         )
         self._hand_back_soon(orphans, why, are_suspects=state.is_ready and not state.env)
 
-        # Finally tell the operator about a failure that no attempt has reported.
+        # Finally tell the operator about a failure that no attempt has reported. `exit_at` is set if the child was told
+        # to end, so that its exit is no failure.
         if self._is_open and state.broken is not None:
             for line in f"a process cannot start: {state.broken}".splitlines():
                 self._note(line)
@@ -394,17 +412,17 @@ class Pool:
             self.ready = self.ready or message
             self._processes.note_ready(state)
             self._pass_aborted_on()
-        elif isinstance(message, Broken):
+        elif isinstance(message, Broken):  # The child has failed to start.
             self._processes.note_broken(state, message)
         elif isinstance(message, Leftovers):
             state.has_leftovers = True
-        elif isinstance(message, Memory) and message.size > (self._plan.max_memory or message.size):
+        elif isinstance(message, Memory) and self._plan.max_memory and message.size > self._plan.max_memory:
             self._retire(child, state)
         elif isinstance(message, Progress) and message.fence in state.runs:
             state.runs[message.fence].progress = message
         elif isinstance(message, Awaited) and message.fence in state.runs:
             state.runs[message.fence].awaited = message.tasks
-        elif isinstance(message, Alive):
+        elif isinstance(message, Alive):  # The response to a ping: the threads of these attempts can still run.
             for fence in state.runs.keys() & message.fences:
                 self._stops.note_alive(state.runs[fence])
         elif isinstance(message, Overdue) and (run := state.runs.get(message.fence)) and not run.is_stopped:
@@ -412,8 +430,9 @@ class Pool:
             run.ending = unpack(message.outcome)
             self.stop([run], GRACE, may_wait=True)
         elif isinstance(message, (Waiting, Suspended)) and (run := state.runs.get(message.fence)):
-            # The attempt lends its slot, or takes it back. `state.waiting` counts the lent slots, so the attempt is
-            # subtracted before the change, and added again after it.
+            # The attempt lends its slot, or takes it back. `Waiting` begins or ends a wait for other tasks, and
+            # `Suspended` says that an `async` function waits and needs no slot until it ends. `state.waiting` counts
+            # the lent slots, so the attempt is subtracted before the change, and added again after it.
             state.waiting -= run.is_waiting
             if isinstance(message, Waiting):
                 run.is_parent = message.is_waiting
