@@ -6,7 +6,8 @@
 //!
 //! All finished tasks are numbered in the order in which they finish, and a `Mark` is a position in that order, with
 //! the number in `serial`. For example, a segment of dead tasks with the marks 100 and 200 has the dead ones among the
-//! tasks 101 to 200.
+//! tasks 101 to 200. The first mark is also in the file's name. If it is later than the end of the previous segment,
+//! the history has a *gap* there.
 //!
 //! The module `frames` stores the head and each record with a checksum, and a *body* is a record without that framing.
 //! A `Chain` is a run of consecutive intact records, and its `place` is its range of bytes. So a file with damage in
@@ -78,8 +79,9 @@ impl Segment {
         for task in frames::tasks(chains.iter().flat_map(|chain| chain.bodies.iter().copied())) {
             head.add(&task, now, &mut Vec::new());
         }
-        // The number in the file's name is valid only if the first record is intact. Otherwise the segment begins at
-        // its first intact task.
+
+        // The serial number in the file's name is valid only if the first record is intact. Otherwise the segment
+        // begins just before its first intact task, at `first.after`.
         let after = if first.place.start == 0 { Mark { serial: after, ..first.after } } else { first.after };
         Ok(Some(Self { after, last: last.last, len: last.place.end as u64, ..head }))
     }
@@ -97,7 +99,8 @@ impl Segment {
         let mut head = Vec::new();
         frames::append(self, &mut head);
         file.write_all_at(&head, 0)?;
-        // Cuts off records that a killed process has written and not counted. An erasure would overlook them.
+        // Cuts off records that a killed process has written and not counted. If a user later erased the data of these
+        // tasks, the uncounted records would be overlooked and stay on the disk.
         file.set_len(HEAD_BYTES + self.len)
     }
 
@@ -110,7 +113,8 @@ impl Segment {
         self.len += frames::append(task, records) as u64;
     }
 
-    /// Returns the head of an open segment that is closed at this time. If it has no records, its age counts from then.
+    /// Returns the final head of a segment that takes no more records from `now` on. If it has no records, its age
+    /// counts from `now`.
     pub(super) fn closed_at(self, now: ClusterTime) -> Self {
         if self.len == 0 { Self { times: (now, now), ..self } } else { self }
     }
@@ -141,6 +145,8 @@ impl Segment {
 
     /// Returns true if a search must read the records.
     pub(super) fn may_match(&self, search: &HistorySearch) -> bool {
+        // `before` is the serial number at which the previous page of the search has ended, and `after.serial + 1` is
+        // the lowest one that this segment can have.
         self.len > 0
             && search.before.is_none_or(|before| self.after.serial + 1 < before)
             && search.may_accept_ids(self.ids.0, self.ids.1)

@@ -1,9 +1,13 @@
 //! The client: access to the cluster, inside a node (`Node::client`) or from another process
 //! ([`Client::connect`]).
 //!
-//! This file has the handle, its calls and the plain queries. Each feature, such as `submit`, `kv` or `session`, adds
-//! its own methods to [`Client`]. All of them reach the cluster through a `Backend`. A `CallWork` is the content of one
-//! call, such as a read or a write, and is called *work* here.
+//! This file has the `Client` itself and its simplest queries. Each feature, such as `submit`, `kv` or `session`, adds
+//! its own methods to [`Client`] in its own module.
+//!
+//! Take `client.quota()` as an example. It passes a `Query` to `read`, which, like `write`, is in the module
+//! `internals`. The request becomes a `CallWork`, called *work* here. `call` adapts the work to an older cluster if
+//! necessary, and `send` passes it to the `Backend`, which reaches the cluster. The `Answer` that comes back is an enum
+//! of all possible responses, and `try_into` extracts the expected one.
 //!
 //! # Invariants
 //!
@@ -89,7 +93,7 @@ pub struct Client {
     /// Permits for requests that claim or release a coordination primitive. Such a request continues after its caller
     /// has stopped waiting.
     claim_permits: Arc<Semaphore>,
-    /// The slot of the attempt to which this client was given.
+    /// If this client was given to a task's handler, the worker slot of that attempt. See `lending`.
     pub(crate) slot: Slot,
     /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given: the number of
     /// handlers that wait for its current message in a chain of nested calls. It is zero for an attempt or a turn.
@@ -223,8 +227,9 @@ impl Client {
         Self { slot, ..self.for_handler() }
     }
 
-    /// Returns a client for an attempt or a turn. A sharded actor may be waiting for either, so their calls count as
-    /// nested calls, which a moving shard still takes.
+    /// Returns a client for the handler of a task or of a durable actor. A sharded actor may be waiting for that
+    /// handler. So `actor_depth` is set, which marks the handler's calls to sharded actors as nested calls. A shard
+    /// still accepts such calls while it is moving to another node.
     pub(crate) fn for_handler(self) -> Self {
         Self {
             #[cfg(feature = "ractor-0-16")]
@@ -433,6 +438,7 @@ impl Client {
         Self::new(self.backend.clone(), self.profile)
     }
 
+    /// Returns the session that owns all claims for which the caller names no session.
     pub(crate) fn shared(&self) -> &Mutex<Option<Session>> {
         &self.shared
     }
@@ -475,7 +481,7 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// Sends a query that may take long, and repeats it while there is no quorum. Cancellation safe.
+/// Sends a long poll, a query that waits for a change, and repeats it while there is no quorum. Cancellation safe.
 pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
     let patient = client.clone().timeout(LONG_POLL_TIMEOUT);
     loop {
@@ -497,7 +503,8 @@ pub(crate) async fn until_answered(client: &Client, work: CallWork) -> Result<An
     }
 }
 
-/// Converts the outcome of opening a session that the client keeps alive. Any other answer becomes an error.
+/// Converts the outcome of opening a session for `Backend::keep`. If the cluster has answered with anything but a new
+/// session, that answer becomes an error.
 pub fn kept(opened: Result<KeptSession, Answer>) -> Result<KeptSession, Error> {
     opened.map_err(|answer| match answer {
         Answer::Refused(refused) => refused.into(),

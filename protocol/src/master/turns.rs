@@ -1,14 +1,16 @@
-//! Turns, which prevent starvation: submitters and tenants with equal shares take turns, and the oldest task regularly
-//! gets a turn regardless of its priority.
+//! Turns: the master's memory of its recent grants, with which it keeps waiting tasks from starving.
 //!
-//! Suppose that two tenants each have thousands of waiting tasks, and use equal parts of the cluster (their *shares*).
-//! The master then serves the tenant that has waited longest since its last grant. For that, it numbers its grants, and
-//! a tenant's *turn* is the number of its latest grant. `take` records it, and the module `order` reads it with
-//! `last_turn` when it chooses the next task.
+//! `FairTurns` serves three independent rules:
 //!
-//! `FairTurns` has two more counters against starvation. `placed` gives every eighth grant (`AGED_EVERY`) to the oldest
-//! task, so that high priorities cannot hold it back forever. And if there are too many tenants to visit in one pass
-//! over the ready tasks, `begin` makes the next pass continue where the last one has stopped.
+//! * **Tenants take turns.** Suppose that two tenants each have thousands of waiting tasks, and use equal parts of the
+//!   cluster. The master then serves the tenant whose last grant is longest ago. For that, it numbers its grants, and a
+//!   tenant's *turn* is the number of its latest grant. Submitters take turns in the same way. See `take` and
+//!   `last_turn`.
+//! * **The oldest task gets every eighth grant** (`AGED_EVERY`), so that higher priorities cannot hold it back forever.
+//!   See `count` and `is_for_the_oldest`.
+//! * **Every tenant is visited.** A *placement*, one pass over the ready tasks, visits only a limited number of
+//!   tenants, in alphabetical order. So the next placement continues where the last one has stopped. See `move_on` and
+//!   `begin`.
 //!
 //! # Invariants
 //!
@@ -35,16 +37,15 @@ pub(super) enum ShareLevel {
 pub(super) struct FairTurns {
     /// The number of tasks that were placed since the oldest task had its turn. They count only while the ready tasks
     /// have different priorities.
-    placed: u8,
+    placed_since_oldest: u8,
     /// The number of the latest turn. Each placed task takes the next number for its submitter and tenant.
-    last: u64,
+    latest_turn: u64,
     /// The last turns, by submitter.
     submitters: BTreeMap<String, SubmitterTurns>,
     /// The pairs of submitter and tenant, by their last turns. It tells which one to forget first.
-    order: BTreeMap<u64, (String, String)>,
-    /// The tenant with which the next placement (pass over the ready tasks) begins, if there are too many tenants for
-    /// one pass.
-    begin: String,
+    by_turn: BTreeMap<u64, (String, String)>,
+    /// The tenant with which the next placement begins, if there are too many tenants for one placement.
+    first_tenant: String,
 }
 
 /// The last turn of a submitter, and the last turns of its tenants.
@@ -57,16 +58,16 @@ struct SubmitterTurns {
 impl FairTurns {
     /// Returns true if the next grant goes to the oldest task.
     pub(super) fn is_for_the_oldest(&self) -> bool {
-        self.placed + 1 >= AGED_EVERY
+        self.placed_since_oldest + 1 >= AGED_EVERY
     }
 
     /// Counts a grant among tasks of different priorities.
     pub(super) fn count(&mut self) {
-        self.placed = (self.placed + 1) % AGED_EVERY;
+        self.placed_since_oldest = (self.placed_since_oldest + 1) % AGED_EVERY;
     }
 
-    /// Returns the last turn of the submitter or of the tenant of such a task. The lowest turn goes first, and zero
-    /// means that there was none.
+    /// Returns the last turn of the submitter or of the tenant of a task with these requirements. The lowest turn goes
+    /// first, and zero means that there was none.
     pub(super) fn last_turn(&self, level: ShareLevel, requirements: &Requirements) -> u64 {
         find(&self.submitters, &requirements.submitter).map_or(0, |turns| match level {
             ShareLevel::Submitter => turns.last,
@@ -74,25 +75,26 @@ impl FairTurns {
         })
     }
 
-    /// Records that such a task was placed.
+    /// Records that a task with these requirements was placed.
     pub(super) fn take(&mut self, requirements @ Requirements { submitter, tenant, .. }: &Requirements) {
-        // Move the tenant to the end of `order`, and reuse its strings if it has had a turn before.
+        // Move the tenant to the end of `by_turn`, and reuse its strings if it has had a turn before.
         let earlier = self.last_turn(ShareLevel::Tenant, requirements);
-        let names = self.order.remove(&earlier).unwrap_or_else(|| (submitter.clone(), tenant.clone()));
-        if self.order.len() >= TENANTS_MAX {
+        let names = self.by_turn.remove(&earlier).unwrap_or_else(|| (submitter.clone(), tenant.clone()));
+        if self.by_turn.len() >= TENANTS_MAX {
             self.forget_first();
         }
-        self.last += 1;
-        self.order.insert(self.last, names);
+        self.latest_turn += 1;
+        self.by_turn.insert(self.latest_turn, names);
+        // `change_entry` creates an entry that is missing.
         change_entry(&mut self.submitters, submitter, |turns| {
-            turns.last = self.last;
-            change_entry(&mut turns.tenants, tenant, |turn| *turn = self.last);
+            turns.last = self.latest_turn;
+            change_entry(&mut turns.tenants, tenant, |turn| *turn = self.latest_turn);
         });
     }
 
     /// Forgets the tenant whose turn is longest ago, and its submitter if that has no other tenant.
     fn forget_first(&mut self) {
-        let Some((_, (submitter, tenant))) = self.order.pop_first() else { return };
+        let Some((_, (submitter, tenant))) = self.by_turn.pop_first() else { return };
         change_entry(&mut self.submitters, &submitter, |turns| {
             turns.tenants.remove(&tenant);
             if turns.tenants.is_empty() {
@@ -104,19 +106,23 @@ impl FairTurns {
 
     /// Returns the tenant with which the next placement begins.
     pub(super) fn begin(&self) -> &str {
-        &self.begin
+        &self.first_tenant
     }
 
-    /// Makes the next placement begin with the tenant at which this one has stopped. `ends` has that tenant for each
-    /// list of tenants that was too long to visit completely. The first one after the present beginning is chosen,
-    /// wrapping around in alphabetical order, so that no tenant of any list is skipped.
+    /// Makes the next placement begin with the tenant at which this one has stopped.
+    ///
+    /// A placement walks a separate list of tenants for each set of otherwise equal requirements. `ends` has the last
+    /// visited tenant of each list that was too long to visit completely. The nearest of them is chosen, so that no
+    /// tenant of any list is skipped.
     pub(super) fn move_on<'a>(&mut self, ends: impl Iterator<Item = &'a str>) {
-        if let Some(end) = ends.min_by_key(|end| (*end <= self.begin.as_str(), *end)) {
-            self.begin = end.to_owned();
+        // The alphabet wraps around: `false` sorts first, so names after the present beginning are nearest.
+        if let Some(end) = ends.min_by_key(|end| (*end <= self.first_tenant.as_str(), *end)) {
+            self.first_tenant = end.to_owned();
         }
     }
 }
 
+/// Looks up a name, like `map.get`, but faster for the empty name.
 fn find<'a, V>(map: &'a BTreeMap<String, V>, name: &str) -> Option<&'a V> {
     // Most names are empty. With AVX-512, glibc's `memcmp` is slow for the dangling pointer of an empty string.
     if name.is_empty() {
@@ -147,7 +153,7 @@ mod tests {
         assert_eq!((turns.last_turn(ShareLevel::Submitter, &first), turn("1"), turn("2")), (0, 0, 4));
         assert!(turn("0") < turn("new"));
         assert_eq!((turns.submitters.len(), turns.submitters[""].tenants.len()), (1, TENANTS_MAX));
-        assert_eq!(turns.order.len(), TENANTS_MAX);
+        assert_eq!(turns.by_turn.len(), TENANTS_MAX);
     }
 
     #[test]

@@ -8,9 +8,12 @@ The *lease* is the time for which the session is certain to last. This process c
 moment at which it sent the last successful renewal. A guard either *owns* its session and closes it at the release, or
 shares a session with other guards. A *block* is the ``with`` block of a guard.
 
-A ``Session`` runs ``_renew`` in a thread, which also starts the calls that ``_later`` has queued. Three flags describe
-a guard's end: ``_is_released`` means that it was given up, ``_ended`` that its claim is over for any reason, and
-``_knows_of_loss`` that the program has already been told of a loss.
+Each ``Session`` has a thread that runs ``_renew``. A claim that cannot be released immediately would keep its lock for
+as long as the session lives, so ``_withdraw_later`` retries the release in the background. Background work passes
+through a queue (``_later``), because a finalizer cannot safely start a thread. The renewing thread empties that queue.
+
+The package ``coordination`` makes the claims and creates the guards. It calls several methods with a leading underscore
+that this file does not use itself. To read ``Guard``, begin with ``__enter__`` and ``__exit__``.
 """
 
 from __future__ import annotations
@@ -98,6 +101,7 @@ class Session:
 
     def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until the session may have ended. Returns false after ``timeout`` seconds."""
+        # The wait ends when the flag is set, or when the lease or the timeout has run out.
         self._ended.wait_during(lambda: self.valid_for, timeout)
         return self.valid_for == 0.0
 
@@ -139,24 +143,25 @@ class Session:
 
     def _end_in_background(self) -> None:
         with suppress(RuntimeError):  # The interpreter is shutting down.
-            threading.Thread(target=self._end_later, name=f"tenure-{self.id}-end", daemon=True).start()
+            threading.Thread(target=self._retry_ending, name=f"tenure-{self.id}-end", daemon=True).start()
 
     def _try_to_end(self) -> bool:
         """Ask the cluster to end the session. Returns false if another try may succeed."""
         try:
+            # With `brief`, the request fails after about a second if no node can be reached.
             self._http.send("DELETE", f"/v1/sessions/{self.id}?own=true", repeatable=True, brief=True)
         except TenureError as error:
             return not is_transient(error)
         return True
 
-    def _end_later(self) -> None:
+    def _retry_ending(self) -> None:
         """Repeat the request to end the session, until the session would have expired."""
         while not self._try_to_end() and now() < self._until:
             time.sleep(RETRY_PAUSE)
 
-    def _release(self, claim: str, *, may_block: bool = True) -> None:
+    def _release(self, claim_path: str, *, may_block: bool = True) -> None:
         """Release the claim at this path. If no node responds, this is retried in the background."""
-        request = partial(self._http.send, "DELETE", f"{claim}?session={self.id}", repeatable=True)
+        request = partial(self._http.send, "DELETE", f"{claim_path}?session={self.id}", repeatable=True)
         if not may_block:
             self._withdraw_later(request)
             return
@@ -173,7 +178,8 @@ class Session:
     def _withdraw_later(self, step: Callable[[], object], may_repeat: Callable[[], bool] = lambda: True) -> None:
         """Repeat the withdrawal of a claim in the background, until it succeeds or the session ends.
 
-        If the withdrawal is impossible, the session is ended, because the claim would otherwise stay forever.
+        ``step`` makes one try, and ``may_repeat`` returns false once another try would be unsafe. If the withdrawal is
+        impossible, the session is ended, because the claim would otherwise stay forever.
         """
 
         def retry() -> None:
@@ -262,6 +268,8 @@ class Guard:
         self._title = printable(f"the {kind} `{name}`")
         #: The lock around the ``with`` block. A forked child process gets a new one.
         self._block = PerProcess(_Block)
+
+        # The creator of the guard sets the next three attributes, which serve to enter a released guard again.
         #: Repeats the claim when a released guard is entered again. It takes a timeout and optional ``fields``.
         self._claim_again: Callable[..., Guard] | None = None
         #: The timeout of the original claim in seconds, or ``None`` to wait forever.
@@ -278,7 +286,13 @@ class Guard:
         self.session = session
         #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
         self.fence: int = claim["fence"]
-        self._is_released = self._is_watched = self._knows_of_loss = False
+        #: True if the program has given the claim up.
+        self._is_released = False
+        #: True if a thread waits for the cluster to report the end of the claim.
+        self._is_watched = False
+        #: True if the program has already been told of a loss.
+        self._knows_of_loss = False
+        #: Set when the claim is known to have ended, by a release or a loss.
         self._ended = Flag()
 
     def __enter__(self) -> Self:
@@ -307,6 +321,7 @@ class Guard:
             self._end_block()
 
     def _begin_block(self, *, may_wait: bool) -> None:
+        """Take the thread lock that admits one thread at a time to the ``with`` block."""
         block, this_thread = self._block.get(), threading.current_thread()
         if not block.lock.acquire(blocking=False):
             if not may_wait or block.thread is this_thread:
@@ -354,11 +369,13 @@ class Guard:
         return None
 
     def _take_over(self, other: Guard) -> None:
+        """Adopt the claim of a newly created guard, so that the caller can keep using this object."""
         self._hold(other._http, other.session, other._path, other._grant)
 
     def _complete(self) -> None:
-        """End a block that has not raised an exception."""
-        if not (self._is_role and self._knows_of_loss) and not self._is_given_up() and not self._was_held():
+        """End a block that has not raised an exception. Raises :class:`Lost` if the primitive may have been lost."""
+        is_expected_loss = self._is_role and self._knows_of_loss
+        if not is_expected_loss and not self._is_given_up() and not self._was_held():
             message = f"{self._title} may have been lost before the end of its block"
             raise Lost(message, code="lost", hint=self._loss_hint())
 
@@ -370,7 +387,12 @@ class Guard:
         """Return true if the program has released the primitive on purpose, as opposed to having lost it."""
         # Closing the guard's own session counts as a release. The end of a shared session is a loss, because other code
         # may have caused it.
-        return self._is_released or not (self.session._is_open() if self._owns_session else self.session._is_own())
+        if self._is_released:
+            return True
+        if self._owns_session:
+            return not self.session._is_open()
+        # A forked child process holds none of its parent's claims.
+        return not self.session._is_own()
 
     def _was_held(self) -> bool:
         """Return true if the primitive has been held until now."""
@@ -425,7 +447,7 @@ class Guard:
         """Return the flag for the end of the claim, and make sure that a thread asks the cluster about it."""
         if not self._is_watched:
             self._is_watched = True
-            # The guard may hold another claim before the thread ends.
+            # The thread gets the facts of this claim, because the guard may hold another one before the thread ends.
             claim = (self.session, self._path, self.fence, self._ended)
             threading.Thread(target=_watch, args=claim, name=f"tenure-{self._grant['claim']}", daemon=True).start()
         return self._ended
@@ -475,9 +497,9 @@ class _Block:
         self.thread: threading.Thread | None = None
 
 
-def _watch(session: Session, claim: str, fence: int, ended: Flag) -> None:
+def _watch(session: Session, claim_path: str, fence: int, ended: Flag) -> None:
     """Set the flag when the cluster reports the end of the claim at this path."""
-    path = f"{claim}?held-by={session.id}&wait={millis(LONG_POLL)}ms"
+    path = f"{claim_path}?held-by={session.id}&wait={millis(LONG_POLL)}ms"
     # A session that has run out may still be prolonged by a renewal in flight.
     while not ended.is_set() and not session._ended.is_set() and session._is_own():
         try:

@@ -1,8 +1,10 @@
 //! `tenure task dead`: lists dead tasks, submits them again, or removes their records.
 //!
-//! A *replay* is the new task that runs a dead task again. A task that the user names by its key is *alive* if it is
-//! waiting, running or done. It may be the replay from an earlier run of the same command, so it is listed but not
-//! replayed.
+//! Most of this file serves the function `replay`. A *replay* is the new task that runs a dead task again.
+//!
+//! Suppose that a user runs `tenure task replay order-7` twice. The second time, the idempotency key `order-7` may name
+//! the replay that the first command has created. So a task that the user names by its key is not replayed if it is
+//! *alive*, which means waiting, running or done. It is only listed (see `take_alive`).
 
 use std::collections::BTreeSet;
 
@@ -117,7 +119,7 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
 /// Replays the selected tasks page by page, after a warning about the steps that would run again. Prints a row for each
 /// task, and a note for each task that the cluster has left out.
 pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
-    let (amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
+    let (resource_amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     note_short_keep(args.changes.keep, &frame.output);
     let (cluster, output) = (frame.cluster()?, &frame.output);
 
@@ -125,7 +127,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     let alive = args.chosen.take_alive(&cluster).await?;
     let has_step_flags = args.from_step.is_some() || !args.keep_step.is_empty();
     if has_step_flags {
-        refuse_originals(&cluster, &alive).await?;
+        refuse_step_flags(&cluster, &alive).await?;
     }
     let has_nothing_to_replay = !alive.is_empty() && args.chosen.tasks.is_empty();
     let mut requests = if has_nothing_to_replay { Vec::new() } else { args.chosen.requests(&cluster).await? };
@@ -136,6 +138,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
         return Err(with_hint(error, &cluster, &named_tasks).await);
     }
 
+    // Send the requests, and print each page of the responses.
     // `first_replays` are the first few replays that this command has created. `has_unchanged_tasks` is true if a
     // selected task gets no new replay, so that the changed options do not reach it.
     let (mut first_replays, mut has_unchanged_tasks) = (Vec::new(), !alive.is_empty());
@@ -144,7 +147,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
         listing.page(&alive, |task| &task.replay, row);
     }
     for mut request in requests {
-        request.resources.clone_from(&amounts);
+        request.resources.clone_from(&resource_amounts);
         request.changes.clone_from(&changes);
         request.from_step.clone_from(&args.from_step);
         loop {
@@ -174,6 +177,8 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
                 });
             }
 
+            // Continue after this page. The `before` of the response keeps later pages from selecting tasks that were
+            // submitted meanwhile, in particular the replays themselves.
             let Some(next) = page.next else { break };
             (request.after, request.before) = (Some(next), page.before.or(request.before));
         }
@@ -185,7 +190,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
         steps::replays::comment(&cluster, task, output).await;
     }
     note_followers(&cluster, &first_replays, output).await;
-    let has_changes = changes.is_some() || !amounts.is_empty() || has_step_flags;
+    let has_changes = changes.is_some() || !resource_amounts.is_empty() || has_step_flags;
     if has_unchanged_tasks && has_changes {
         output.warning(
             "the changes were not applied to a task that is not dead or was replayed before; replay its latest \
@@ -197,7 +202,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
 
 /// Refuses `--from-step` and `--keep-step` for a task that is alive, unless that task is itself a replay. In that case,
 /// the user has probably just repeated the command.
-async fn refuse_originals(cluster: &Cluster, alive: &[ReplayedTask]) -> Result<(), Diagnostic> {
+async fn refuse_step_flags(cluster: &Cluster, alive: &[ReplayedTask]) -> Result<(), Diagnostic> {
     for ReplayedTask { id, .. } in alive {
         if cluster.fetch(task::GET.at(id)).await?.replay_of.is_none() {
             let why = format!("{id} has not failed, so none of its steps can be replayed");

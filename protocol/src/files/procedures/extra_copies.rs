@@ -4,8 +4,8 @@
 //! has left, the partner would have the only copy. So a third node gets a copy, too, if one accepts it. The file then
 //! survives even if the partner is lost right after this node has left (O3 in `docs/internals/rules.md`).
 //!
-//! The hand-over runs `ExtraCopies` for each batch of files. That orders one `ExtraCopy` for each file that needs a
-//! copy.
+//! The hand-over runs `ExtraCopies` for each batch of files. It asks the voters, one at a time, which of the files they
+//! have already. For each remaining file, it then starts an `ExtraCopy`, which sends the file to a voter.
 //!
 //! Both are a `Procedure`, which is like an `async` function that is written by hand. `begin` returns the first thing
 //! to wait for, usually a request (`Next::Ask`), and `resume` gets each response and returns the next thing.
@@ -44,6 +44,7 @@ impl ExtraCopies {
                 return Next::Ask(Request::Have { node: voter.node, files, intent: Intent::Pair });
             }
         }
+        // Each order runs one `ExtraCopy`. `Next::Transfer` resumes this procedure when all of them have ended.
         let orders = self.lacking.iter().map(|file| TransferOrder::for_extra_copy(*file, self.staying.clone()));
         Next::Transfer(orders.collect())
     }
@@ -56,7 +57,8 @@ impl Procedure for ExtraCopies {
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match (self.asked.take(), response) {
-            // The list of voters has been read. Ask the other voters that are up, the best one first.
+            // The list of voters has been read. Ask the other voters that are up, the best one first. The argument only
+            // breaks ties.
             (None, Response::Voters(_)) => self.voters = cx.ranked_voters(0).into(),
             // The voter has said which files it has. These need no further copy.
             (Some((voter, files)), Response::Locations(locations)) => {
@@ -89,6 +91,7 @@ impl ExtraCopy {
 
 impl Procedure for ExtraCopy {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        // The ledger records the partner of each file. Only a file whose partner is a node needs an extra copy.
         let Some(Partner::Node(partner)) = cx.ledger.partner(self.file.id) else { return Next::DONE };
         self.voters.retain(|voter| may_take_copy(*voter, self.file, cx));
         // Prefer voters that are not drained, and that are in another zone than the partner.
@@ -106,7 +109,8 @@ impl Procedure for ExtraCopy {
                 let node = self.voters.remove(0).node;
                 Next::Ask(Request::Put { node, file: self.file, age: local.age, intent: Intent::Pair })
             }
-            // The voter has refused the file or has not responded, so try the remaining voters.
+            // The voter has refused the file or has not responded. It was already removed from the list. Start again
+            // with the remaining voters.
             Response::Failed(_) => self.begin(cx),
             _ => Next::DONE,
         }

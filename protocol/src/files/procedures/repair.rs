@@ -1,23 +1,22 @@
-//! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2 in
-//! `docs/internals/rules.md`).
+//! Repair: makes a new second copy of each file that has lost its second copy (O2 in `docs/internals/rules.md`).
 //!
 //! Suppose that a voter dies which has the second copy of some outputs of this node. The voter was the *partner* of
 //! these files, and they now need another one: a further voter, or the output store. The *ledger* lists the files that
-//! this node must keep, each with its partner, or else with the time of its next *retry*.
+//! this node must keep, each with its partner. For a file without a partner, it has the time of the next *retry*, the
+//! next try to find one. Until a retry succeeds, the file is counted as lacking a copy.
 //!
-//! A `Procedure` performs no I/O. It returns what it needs as a `Next`: a request (`Ask`), another procedure (`call`),
-//! or its end. `resume` then gets the response, whose variant shows how far the repair has come:
+//! A *routine* repair runs on a timer. A *requested* repair (`Repair::ordered`) runs because another node has asked for
+//! it, and that node waits for the result. Both have these phases:
 //!
-//! 1. `begin` reads the voters (`Response::Voters`).
-//! 2. The lost partners are dismissed, which schedules retries for their files. A routine repair relies on gossip for
-//!    that, and then asks whether the disk is short (`Response::Answer`). An *ordered* repair, which another node has
-//!    requested, probes the partners instead (`Response::Done`).
-//! 3. `repair` collects the files whose retries are due.
-//! 4. For each batch of them, `FileCheck` finds out which are still needed (`Response::Files`), and `PartnerSearch`
-//!    looks for new partners.
+//! 1. Read the list of voters.
+//! 2. *Dismiss* the lost partners: the ledger stops counting on them, and schedules retries for their files. A routine
+//!    repair learns from gossip which partners are lost. A requested repair also asks each one (`PartnerProbe`).
+//! 3. Collect the files whose retries are due (`start_retries`).
+//! 4. For each batch of these files, `FileCheck` finds out which are still needed, and `PartnerSearch` copies them to
+//!    new partners.
 //!
-//! The search usually has the intent `Pair`, which makes the two nodes partners. A node that is short of disk space may
-//! have to stop, so it uses `Leave` instead, which hands over files of any size.
+//! `Repair` is a `Procedure`, so it performs no I/O. It returns a request (`Next::Ask`) or another procedure to run
+//! (`Next::call`), and `resume` gets the result. The variant of that result shows which phase has just ended.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,7 +33,9 @@ use crate::files::{BATCH, FileId, FileRef, Intent, PeerProcess, Request, Respons
 pub(in crate::files) struct Repair {
     /// True if another node has requested this repair and waits for it. It then makes all scheduled retries, whether
     /// they are due or not.
-    is_ordered: bool,
+    is_requested: bool,
+    /// The way in which files are sent. `Pair` makes an ordinary copy. A node that is short of disk space may have to
+    /// stop, so it uses `Leave`, which hands over files of any size.
     intent: Intent,
     /// The files whose retries are due, and that have not been in a batch yet.
     due: VecDeque<FileId>,
@@ -47,7 +48,7 @@ impl Procedure for Repair {
         if cx.ledger.is_empty() {
             return Next::DONE;
         }
-        let is_idle = !self.is_ordered && !cx.ledger.has_retries();
+        let is_idle = !self.is_requested && !cx.ledger.has_retries();
         cx.read_voters_if_older(if is_idle { IDLE_VOTERS_AGE_MAX } else { VOTERS_AGE_MAX })
     }
 
@@ -62,10 +63,13 @@ impl Procedure for Repair {
             };
         }
         match response {
-            // An ordered repair first asks the partners whether they stay. A routine one relies on gossip.
-            Response::Voters(_) if self.is_ordered => Next::call(PartnerProbe::default()),
-            // The probe has ended. No retry is more than `PAUSE_MAX` away, so this includes all of them.
-            Response::Done => self.repair(PAUSE_MAX, cx),
+            // A requested repair has read the voters, and now probes the partners.
+            Response::Voters(_) if self.is_requested => Next::call(PartnerProbe::default()),
+            // The probe has ended. No retry is scheduled more than `PAUSE_MAX` ahead, so this starts all of them.
+            Response::Done => self.start_retries(PAUSE_MAX, cx),
+
+            // A routine repair has read the voters. The state of the disk matters only if there are files to send.
+            // Without any, `Next::Resume` continues directly in the next arm.
             Response::Voters(_) => {
                 cx.dismiss_lost_partners();
                 if cx.ledger.has_retries() { Next::Ask(Request::IsDiskShort) } else { Next::Resume(NOT_SHORT) }
@@ -74,9 +78,10 @@ impl Procedure for Repair {
             Response::Answer(is_short) => {
                 let has_become_short = !std::mem::replace(cx.was_short, is_short) && is_short;
                 self.intent = if is_short { Intent::Leave } else { Intent::Pair };
-                self.repair(if has_become_short { PAUSE_MAX } else { Duration::ZERO }, cx)
+                self.start_retries(if has_become_short { PAUSE_MAX } else { Duration::ZERO }, cx)
             }
-            // The `FileCheck` of a batch has ended.
+
+            // In both kinds of repair, the `FileCheck` of a batch has ended with the files that stay on the disk.
             Response::Files(kept) => {
                 let batch = cx.needed_files(kept.iter().map(|file| file.id));
                 self.batch = Some(batch.clone());
@@ -89,16 +94,18 @@ impl Procedure for Repair {
 
 impl Repair {
     pub(in crate::files) fn routine() -> Self {
-        Self { is_ordered: false, intent: Intent::Pair, due: VecDeque::new(), batch: None }
+        Self { is_requested: false, intent: Intent::Pair, due: VecDeque::new(), batch: None }
     }
 
+    /// Returns a repair that another node has requested.
     pub(super) fn ordered() -> Self {
-        Self { is_ordered: true, ..Self::routine() }
+        Self { is_requested: true, ..Self::routine() }
     }
 
     /// Begins the retries that are due within this time. There are none if neither a store nor a voter could take the
     /// files, or if the cluster version is too old to exchange files.
-    fn repair(&mut self, within: Duration, cx: &StepContext<'_>) -> Next {
+    fn start_retries(&mut self, within: Duration, cx: &StepContext<'_>) -> Next {
+        // `ranked_voters` lists the other voters that are up. Its argument only affects their order.
         let has_destination = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
         if cx.voters.exchanges_files() && has_destination {
             self.due = cx.ledger.due(cx.now + within).into();
@@ -124,10 +131,12 @@ impl Procedure for PartnerProbe {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
         cx.dismiss_lost_partners();
         self.partners = cx.ledger.partner_processes();
+        // Ask all partners whether they stay in the cluster.
         Next::Ask(Request::Probe { nodes: self.partners.iter().map(|it| it.node).collect(), stops_at_first: false })
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        // Only the partners that have confirmed that they stay escape the dismissal.
         if let Response::Staying(staying) = response {
             self.partners.retain(|partner| !staying.contains(&partner.node));
         }

@@ -6,14 +6,16 @@
 //! there as they become free, until it has *collected* enough (M3 in `docs/internals/rules.md`). No resource is kept
 //! idle unless a task is about to be overtaken.
 //!
-//! A *placement* is one pass in which the master goes through the waiting tasks in order and picks workers. `next` is
-//! the task whose turn it is, and a *larger* task is one that came before it and found no worker. Each placement has
-//! one `Overtaking`, and calls three methods:
+//! A job with a concurrency limit has the same problem: its small members could keep it at its limit whenever a worker
+//! has enough free resources for a large one. So each large member reserves a *place* in the job, which is one of the
+//! concurrent attempts that the limit allows.
 //!
-//! * `pass` records a task that has found no worker.
-//! * `is_job_taken` protects the larger members of a job with a concurrency limit. Each of them reserves a *place*:
-//!   one of the concurrent attempts that the limit allows. Otherwise the job's small members could keep it at its limit
-//!   whenever a worker has enough free resources.
+//! In a *placement*, the master goes through the waiting tasks in order and picks workers. Throughout this file, `next`
+//! is the task that it is trying to place. A *larger* task is any task that requests resources, came before `next` and
+//! found no worker; the sizes are not compared. Each placement has one `Overtaking`, and calls three methods:
+//!
+//! * `pass` records a task that has found no worker, and is therefore passed over.
+//! * `is_job_taken` checks whether the job of `next` has a place left for it.
 //! * `prevent` is called once a worker is picked for `next`, and makes the earmark. A tenant gets no earmark for more
 //!   than its fair share. Otherwise its large tasks would drive out the small tasks of other tenants.
 //!
@@ -33,9 +35,9 @@ use crate::types::{JobId, NodeId, TaskId};
 /// The tasks that one placement has passed over, and its new earmarks.
 #[derive(Default)]
 pub(in crate::master) struct Overtaking<'a> {
-    /// The tasks that found no worker, in the order of the placement. Of several tasks that share one search for a
-    /// worker, only the first is listed.
-    passed: Vec<NextTask<'a>>,
+    /// The tasks that found no worker, in the order of the placement. Similar tasks share one search for a worker, and
+    /// only the first of them is listed.
+    unplaced: Vec<NextTask<'a>>,
     /// The new earmarks, each with its worker, its task and the reserved amounts.
     pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
     /// The tasks for which these earmarks were made. A task gets at most one in each placement.
@@ -50,7 +52,7 @@ impl<'a> Overtaking<'a> {
     /// Records a task that has found no worker.
     pub(in crate::master) fn pass(&mut self, task: NextTask<'a>) {
         if !task.class.requirements.resources.is_empty() && !is_on(Bug::NeverEarmarks) {
-            self.passed.push(task);
+            self.unplaced.push(task);
         }
     }
 
@@ -61,16 +63,20 @@ impl<'a> Overtaking<'a> {
         if places_left == 0 || !cluster.live_tasks.is_limited(job) {
             return false;
         }
+
         // The larger members of this job: those that this placement has passed over, and those that have an earmark.
         let passed =
-            self.passed.iter().filter(|passed| passed.class.requirements.job == Some(job) && !passed.yields_to(next));
+            self.unplaced.iter().filter(|passed| passed.class.requirements.job == Some(job) && !passed.yields_to(next));
         let earmarked = cluster.workers.earmarks().of_job(job).map(|task| (task.id, &task.requirements));
         let larger: BTreeMap<_, _> =
             passed.map(|passed| (passed.task, passed.class.requirements)).chain(earmarked).collect();
+        // `next` may start if the larger members leave a place over, or if it is one of them.
         if larger.len() < places_left || larger.contains_key(&next.task) {
             return false;
         }
-        // All places are taken if at least `places_left` of the larger members could ever start.
+
+        // A member reserves a place only if some worker could collect its resources. All places are taken if there are
+        // at least `places_left` such members.
         let member_for_last_place = larger
             .into_iter()
             .filter(|(_, requirements)| cluster.can_collect_anywhere(requirements))
@@ -89,34 +95,43 @@ impl<'a> Overtaking<'a> {
         candidates: &mut Candidates<'a>,
     ) -> bool {
         let (cluster, next_resources) = (candidates.cluster_view(), &next.class.requirements.resources);
-        if next_resources.is_empty() || self.passed.is_empty() {
+        if next_resources.is_empty() || self.unplaced.is_empty() {
             return false;
         }
         let offer = cluster.workers.offers().offer(node).expect("the worker was picked");
-        // An earmark is useless unless it stops `next`. A parent keeps its resources while it waits for its children.
-        // If the larger task needs these resources, its earmark must let children run, or the parent would never end.
-        // It then stops `next` only if `next` has no parent, which is the depth `TOP`.
+
+        // An earmark is useless unless it stops `next`, and there is one case in which it may not. A parent task keeps
+        // its resources while it waits for its children. If the larger task needs these resources, its earmark lets
+        // child tasks through, because the parent would otherwise never end. Such an earmark stops `next` only if
+        // `next` has no parent, which is the depth `TOP`.
         let would_block_next =
             |larger: &Resources| next.class.requirements.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
-        for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
+
+        // Find the first larger task that may earmark this worker.
+        for passed in self.unplaced.iter().filter(|passed| !passed.yields_to(next)) {
             let (id, priority, requirements) = (passed.task, passed.priority, passed.class.requirements);
             let worker = candidates.examine(node);
-            // The amounts that must be free for the larger task. They may include a margin for waiting parents.
+            // The amounts that must be free for the larger task. If waiting parents hold resources on this worker, a
+            // margin may be added to what the task has requested.
             let wanted = worker.resource_holders.with_margin(requirements);
 
-            // The larger task earmarks the worker if all of the following holds. The worker is large enough for it.
-            if offer.resources.covers(&requirements.resources)
+            // First, an earmark must help the larger task, which requires that the worker is large enough for it.
+            let would_help = offer.resources.covers(&requirements.resources)
                 // The free amount of some resource is not enough for both tasks.
                 && worker.spare.is_contested(&worker.free, (id, wanted.as_ref()), next.class.requirements)
                 // The larger task could start here once enough attempts have ended.
                 && cluster.can_collect(node, requirements)
-                && would_block_next(&wanted.resources)
+                && would_block_next(&wanted.resources);
+
+            // Second, the larger task must be entitled to an earmark.
+            if would_help
                 // Its job, if it has one, lets one more member start.
                 && candidates.jobs.has(requirements.job)
+                // It has not got one in this placement yet.
                 && !self.earmarking_tasks.contains(&id)
                 // If it has earmarked other workers, it has waited long enough to get one more.
                 && cluster.workers.earmarks().may_add(id, node, cluster.now)
-                // Its submitter or tenant does not have its fair share already, compared with the one of `next`.
+                // Its submitter or tenant does not have its fair share already, compared with the owner of `next`.
                 && !(passed.is_rival_of(next) && shares.has_enough(requirements, next.class.requirements))
                 // Earlier failures of similar tasks (`blame`) do not bar it from this worker or its free GPUs.
                 && let Some(larger) = PlacementRequest::new(passed.class, Some(node), candidates)

@@ -9,16 +9,18 @@
 //! has been silent. After `replace_after`, the voter counts as *lost*, and the policy chooses a replacement among the
 //! linked members.
 //!
-//! Read `next_change` first. It works in this order:
+//! The goal of each change is set by the *roster*, the replicated settings with the desired number of voters and the
+//! nodes that an operator wants as voters (`preferred`) or does not want (`excluded`). Read `next_change` first. It
+//! works in this order:
 //!
-//! 1. `facts` sorts the nodes into sets. In a large cluster, it looks only at a *shortlist* of the members.
-//! 2. `lost` finds the nodes to give up.
-//! 3. `inherited` handles the roster's `preferred` nodes, to which an operator has promised a vote. If a new node has
-//!    appeared under the address or the name of one without a link, this *successor* inherits the promise.
+//! 1. `facts` sorts the nodes into the sets of `CheckedNodes`, such as those that keep up with the log.
+//! 2. `lost` finds the voters and learners that should be replaced.
+//! 3. `inherited` corrects the roster for rebuilt machines. If a preferred node is gone, and a new node has appeared
+//!    under its address or its name, this *successor* is preferred in its place.
 //! 4. `policy::next`, a pure function, chooses a change.
-//! 5. `is_confirmed` delays a change of the voters until both majorities have answered.
+//! 5. `is_confirmed` delays a change of the voters until majorities of the old and of the new voters have responded.
 //!
-//! In names such as `linked_run`, a *run* is one incarnation of a node.
+//! In the names `linked_run` and `session_run`, a *run* is one incarnation of a node.
 //!
 //! # Invariants
 //!
@@ -54,23 +56,24 @@ use crate::version::Version;
 pub(in crate::replica) struct KnownNodes {
     node: NodeId,
     profile: Profile,
-    /// The time after which a voter that does not answer or keep up is given up.
+    /// The time after which a voter that does not answer or keep up counts as lost.
     replace_after: Duration,
     /// True if this node is ephemeral: it loses its data when it restarts.
     is_ephemeral: bool,
     members: BTreeMap<NodeId, GossipMember>,
     /// The time at which this node first heard of each member.
-    met: BTreeMap<NodeId, Nanos>,
+    first_seen: BTreeMap<NodeId, Nanos>,
     /// The living members by address.
     by_address: BTreeSet<(SocketAddr, NodeId)>,
-    /// The living members by name, in the order in which they were met.
+    /// The living members by name, and then by their time in `first_seen`.
     by_name: BTreeSet<(u64, Nanos, NodeId)>,
     /// The living members that are observers.
     observing: BTreeSet<NodeId>,
     /// The members that are not alive.
     dead: BTreeSet<NodeId>,
+    /// The linked nodes that a check considers as new voters, so that it need not examine all nodes of a large cluster.
     shortlist: Shortlist,
-    /// Records how long each learner has kept up, and which nodes were given up lately.
+    /// Records how long each learner has kept up, and which nodes were lost recently.
     probation: Probation,
     /// The incarnation of each node to which a link is up.
     links: BTreeMap<NodeId, Incarnation>,
@@ -110,7 +113,7 @@ struct CheckedNodes<'a> {
     answering: BTreeSet<NodeId>,
     /// Nodes that answer and also keep up with the log, or are fetching a snapshot. A node with a hung disk is in
     /// `answering`, but not here.
-    heard: BTreeSet<NodeId>,
+    keeping_up: BTreeSet<NodeId>,
     caught_up: BTreeSet<NodeId>,
     /// The sending time of the latest message that each node has answered.
     acked: BTreeMap<NodeId, Nanos>,
@@ -132,7 +135,7 @@ impl KnownNodes {
             replace_after: config.replace_after,
             is_ephemeral: config.is_ephemeral,
             members: BTreeMap::new(),
-            met: BTreeMap::new(),
+            first_seen: BTreeMap::new(),
             by_address: BTreeSet::new(),
             by_name: BTreeSet::new(),
             observing: BTreeSet::new(),
@@ -158,10 +161,10 @@ impl KnownNodes {
         }
         self.unindex(node);
         self.members.insert(node, member);
-        let met = *self.met.entry(node).or_insert(now);
+        let first_seen = *self.first_seen.entry(node).or_insert(now);
         if member.is_alive {
             self.by_address.insert((member.address, node));
-            self.by_name.insert((member.name, met, node));
+            self.by_name.insert((member.name, first_seen, node));
             self.observing.extend(member.is_observer.then_some(node));
         } else {
             self.dead.insert(node);
@@ -171,19 +174,19 @@ impl KnownNodes {
     fn remove_member(&mut self, node: NodeId) {
         self.unindex(node);
         self.members.remove(&node);
-        self.met.remove(&node);
+        self.first_seen.remove(&node);
         self.disconnected_at.remove(&node);
     }
 
     fn unindex(&mut self, node: NodeId) {
-        let (Some(known), Some(&met)) = (self.members.get(&node), self.met.get(&node)) else { return };
+        let (Some(known), Some(&first_seen)) = (self.members.get(&node), self.first_seen.get(&node)) else { return };
         self.by_address.remove(&(known.address, node));
-        self.by_name.remove(&(known.name, met, node));
+        self.by_name.remove(&(known.name, first_seen, node));
         self.observing.remove(&node);
         self.dead.remove(&node);
     }
 
-    /// Forgets a member, unless it is a voter or an operator has promised it a vote. Its successor may still appear at
+    /// Forgets a member, unless it is a voter or an operator wants it as one. Its successor may still appear at
     /// its address.
     pub(in crate::replica) fn forget(&mut self, node: NodeId, roster: &Roster) {
         if !roster.voters.contains(&node) && !roster.preferred.contains(&node) {
@@ -255,7 +258,7 @@ impl KnownNodes {
         let roster = &self.inherited(state.roster());
 
         // The stable learners have kept up for long enough to replace a healthy voter.
-        let stable = self.probation.stable(now, self.profile, &facts.learners & &facts.heard);
+        let stable = self.probation.stable(now, self.profile, &facts.learners & &facts.keeping_up);
         // A lost node counts as unreliable if it failed although it was reachable. For a voter, the link alone does not
         // show that: a silent voter may just be frozen, with a link that has not broken yet.
         let has_failed = |node: &NodeId| {
@@ -269,7 +272,7 @@ impl KnownNodes {
             roster,
             voters: &facts.voters,
             learners: &facts.learners,
-            heard: &facts.heard,
+            heard: &facts.keeping_up,
             caught_up: &facts.caught_up,
             lost: &lost,
             candidates: &facts.candidates,
@@ -299,13 +302,13 @@ impl KnownNodes {
         }
     }
 
-    /// Keeps the best candidates in the shortlist for the next check. The newest come first, because
-    /// [`Self::has_newcomer`] needs them.
+    /// Keeps the best candidates in the shortlist for the next check. Reliable nodes come first, and among them the
+    /// newest, so that `has_newcomer` finds a node that was just started as a replacement.
     fn update_shortlist(&mut self, facts: &CheckedNodes<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
-        let mut spare: Vec<NodeId> =
+        let mut eligible: Vec<NodeId> =
             facts.candidates.iter().copied().filter(|node| facts.may_get_vote(*node, roster)).collect();
-        spare.sort_by_cached_key(|node| (unreliable.contains(node), Reverse(self.met.get(node).copied())));
-        let zoned = spare.into_iter().map(|node| (node, facts.zones.get(&node).copied().flatten()));
+        eligible.sort_by_cached_key(|node| (unreliable.contains(node), Reverse(self.first_seen.get(node).copied())));
+        let zoned = eligible.into_iter().map(|node| (node, facts.zones.get(&node).copied().flatten()));
         self.shortlist.advance(&self.links, zoned);
     }
 
@@ -356,14 +359,14 @@ impl KnownNodes {
         (state, version): (&State, Version),
     ) -> (Vec<PeerView>, Option<String>) {
         let facts = self.facts(now, consensus, snapshot_sender, (state, version));
-        let heard = facts.heard_since(since);
+        let responsive = facts.heard_since(since);
         let all = facts.voters.union(&facts.learners).chain(facts.candidates.difference(&facts.barred));
-        let seat = |&node: &NodeId| PeerView {
+        let view_of = |&node: &NodeId| PeerView {
             node,
-            is_here: heard.contains(&node) || facts.candidates.contains(&node),
+            is_here: responsive.contains(&node) || facts.candidates.contains(&node),
             is_caught_up: facts.caught_up.contains(&node),
         };
-        (all.map(seat).collect(), self.waits_for.clone())
+        (all.map(view_of).collect(), self.waits_for.clone())
     }
 
     /// Sorts the voters, the learners and the candidates into the sets that the policy needs.
@@ -378,7 +381,8 @@ impl KnownNodes {
         let mut facts = CheckedNodes {
             voters: conf.voters.iter().copied().collect(),
             learners: conf.learners.iter().copied().collect(),
-            heard: BTreeSet::from([self.node]),
+            keeping_up: BTreeSet::from([self.node]),
+            // `NEVER` is later than any time, so the leader always counts as having answered.
             acked: BTreeMap::from([(self.node, Nanos::NEVER)]),
             ..CheckedNodes::default()
         };
@@ -391,7 +395,7 @@ impl KnownNodes {
             }
             // A node that fetches a snapshot accepts no entries in the meantime.
             if follower.keeps_up || (follower.is_heard && snapshot_sender.serves(now, follower.node)) {
-                facts.heard.insert(follower.node);
+                facts.keeping_up.insert(follower.node);
             }
             if follower.is_caught_up {
                 facts.caught_up.insert(follower.node);
@@ -432,7 +436,11 @@ impl KnownNodes {
             // A learner that is ready for a vote but has no session is barred, too: it may have restarted with
             // `--never-vote`.
             let is_ready_to_vote = facts.learners.contains(&node) && facts.caught_up.contains(&node);
-            if offer.map_or(is_ready_to_vote && facts.heard.contains(&node), |offer| offer.never_votes) {
+            let is_barred = match offer {
+                Some(offer) => offer.never_votes,
+                None => is_ready_to_vote && facts.keeping_up.contains(&node),
+            };
+            if is_barred {
                 facts.barred.insert(node);
             }
         }
@@ -448,28 +456,29 @@ impl KnownNodes {
         facts.learners.iter().chain(&facts.candidates).copied().filter(is_ephemeral).collect()
     }
 
-    /// Returns the observers. A leader gets no gossip about itself, so it does not count itself. The next leader
-    /// corrects that.
+    /// Returns the observers. A leader gets no gossip about itself, so it is missing from the result even if it is an
+    /// observer. The next leader counts it again.
     fn observers(&self, facts: &CheckedNodes<'_>) -> BTreeSet<NodeId> {
         let all = facts.voters.iter().chain(&facts.learners).chain(&facts.candidates);
         all.filter(|node| self.members.get(node).is_some_and(|known| known.is_observer)).copied().collect()
     }
 
-    /// Returns the nodes that are given up. They did not answer or keep up for too long, or another node has taken
-    /// their place (F27).
+    /// Returns the voters and learners that count as lost. They did not answer or keep up for too long, or another node
+    /// has taken their place (F27).
     fn lost(&mut self, now: Nanos, facts: &CheckedNodes<'_>, roster: &Roster) -> BTreeSet<NodeId> {
-        let members: BTreeSet<NodeId> = facts.voters.union(&facts.learners).copied().collect();
-        self.silent.retain(|node, _| members.contains(node) && !facts.heard.contains(node));
+        let log_holders: BTreeSet<NodeId> = facts.voters.union(&facts.learners).copied().collect();
+        self.silent.retain(|node, _| log_holders.contains(node) && !facts.keeping_up.contains(node));
         let mut lost = BTreeSet::new();
-        for &node in members.difference(&facts.heard) {
+        for &node in log_holders.difference(&facts.keeping_up) {
             let since = *self.silent.entry(node).or_insert(now);
             // A node that answers but does not keep up, for example because of a slow disk, gets the full timeout. So
             // does a silent voter, unless a replacement for it has appeared. A silent learner gets the short timeout,
             // because it can become a learner again.
             let is_silent = !facts.answering.contains(&node);
             let is_learner = !facts.voters.contains(&node);
-            let is_short = is_silent && (is_learner || self.has_newcomer(node, since, facts, roster));
-            let timeout = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
+            let has_short_timeout = is_silent && (is_learner || self.has_newcomer(node, since, facts, roster));
+            let timeout =
+                if has_short_timeout { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
             if now >= since + timeout || self.is_displaced(node, &facts.voters) {
                 lost.insert(node);
             }
@@ -494,7 +503,7 @@ impl KnownNodes {
 
     /// Returns true if this node was first heard of after that time.
     fn is_newer(&self, node: NodeId, than: Nanos) -> bool {
-        self.met.get(&node).is_some_and(|met| *met > than)
+        self.first_seen.get(&node).is_some_and(|first_seen| *first_seen > than)
     }
 
     /// Returns true if another node has taken the place of this one, which has no link.
@@ -502,21 +511,26 @@ impl KnownNodes {
         self.successor(node, voters).is_some()
     }
 
-    /// Returns the node that has taken the place of this one, which has no link. It has the same address. Or it has the
-    /// same name and was unknown when the link to this one broke, because machines are rebuilt under their old names.
-    /// Two nodes that are present together may have the same name, and neither is the other's successor.
+    /// Returns the linked node that has taken the place of `node`, if `node` itself has no link.
     ///
-    /// A voter at the same address counts only if it was met after this node. Otherwise, it may have moved to this
-    /// address while the node that was there is moving to another one.
+    /// The successor has the same address. Or, because machines are rebuilt under their old names, it has the same name
+    /// and was unknown when the link to `node` broke. Two nodes that are present together may have the same name, and
+    /// neither is the other's successor.
+    ///
+    /// A voter at the same address counts only if it was first seen after this node. Otherwise, it may have moved to
+    /// this address while the node that was there is moving to another one.
     fn successor(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         let known = self.members.get(&node).filter(|_| !self.links.contains_key(&node))?;
+
+        // Both indexes end with the id, so a range between these two ids covers all nodes with one address or name.
         let (least, most) = (NodeId(0), NodeId(u64::MAX));
         let is_new = |other: &NodeId| {
-            !voters.contains(other) || self.met.get(&node).is_some_and(|met| self.is_newer(*other, *met))
+            !voters.contains(other)
+                || self.first_seen.get(&node).is_some_and(|first_seen| self.is_newer(*other, *first_seen))
         };
         let at_address = self.by_address.range((known.address, least)..=(known.address, most)).map(|(_, other)| *other);
         let disconnected_at = self.disconnected_at.get(&node).copied().unwrap_or(Nanos::NEVER);
-        // The members with the same name that were first met after the link to this node broke.
+        // The members with the same name that were first seen after the link to this node broke.
         let namesakes = self.by_name.range((known.name, disconnected_at, most)..=(known.name, Nanos::NEVER, most));
         at_address
             .filter(is_new)
@@ -524,15 +538,14 @@ impl KnownNodes {
             .find(|other| self.links.contains_key(other))
     }
 
-    /// Returns the roster with promised votes passed on: a vote that was promised to a node that is gone belongs to its
-    /// successor.
+    /// Returns a copy of the roster in which each preferred node that is gone is replaced by its successor.
     pub(in crate::replica) fn inherited(&self, roster: &Roster) -> Roster {
         let mut inherited = roster.clone();
         for &node in &roster.preferred {
             let Some(successor) = self.successor(node, &roster.voters) else { continue };
             inherited.preferred.remove(&node);
             if roster.voters.contains(&successor) {
-                // The successor is a voter already, so the promised vote is one too many.
+                // The successor is a voter already, so the additional voter that the operator wanted is not needed.
                 inherited.target = inherited.target.saturating_sub(1);
             } else if !roster.excluded.contains(&successor) {
                 inherited.preferred.insert(successor);
@@ -552,7 +565,7 @@ impl CheckedNodes<'_> {
     /// leader is one of them.
     fn heard_since(&self, since: Nanos) -> BTreeSet<NodeId> {
         let has_answered = |node: &&NodeId| self.acked.get(node).is_some_and(|acked| *acked > since);
-        self.heard.iter().filter(has_answered).copied().collect()
+        self.keeping_up.iter().filter(has_answered).copied().collect()
     }
 }
 

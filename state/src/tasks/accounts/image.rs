@@ -5,7 +5,8 @@
 //! task must be restored before it.
 //!
 //! `into_entries` writes both parts. An `ImageEntry` is an `Item`, or a *packed* task, which is kept encoded in memory
-//! and is copied to the image as it is. A reader calls `restore` for each task, and `restore_row` for each row.
+//! and is copied to the image as it is. A reader calls `restore` for each task, and `restore_row` for each row. The
+//! latter only passes each row to the feature that owns it.
 
 use std::sync::Arc;
 
@@ -17,12 +18,13 @@ use crate::tasks::{Record, StoredTask, Tasks, Totals};
 use crate::{PackedOptions, TaskDefinition};
 
 impl Tasks {
-    /// Returns the numbers that cannot be computed from the records.
+    /// Returns the counters that cannot be computed from the records, such as the last task id and the number of
+    /// attempts.
     pub(crate) fn totals(&self) -> Totals {
         self.records.totals()
     }
 
-    /// Returns all tasks as records of a snapshot image, then the rows of all features, and the limits last.
+    /// Returns all tasks as entries of a snapshot image, then the rows of all features, and the limits last.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = ImageEntry> {
         let tasks = self.records.into_stored().flat_map(StoredTask::into_entries);
         let rows = self.stopping.into_items().chain(self.workflows.into_items());
@@ -41,12 +43,12 @@ impl Tasks {
         tasks.chain(rows.chain(self.permits.into_items()).map(ImageEntry::Item))
     }
 
-    /// Restores the numbers that cannot be computed from the records, from a snapshot image.
+    /// Restores these counters from a snapshot image.
     pub(crate) fn restore_totals(&mut self, totals: Totals) {
         self.records.restore_totals(totals);
     }
 
-    /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid
+    /// Adds a task from a snapshot image, with its input if that was a separate item. Returns false if it is invalid
     /// or a duplicate.
     pub(crate) fn restore(&mut self, record: Arc<Record>, options: PackedOptions, payload: Option<Bytes>) -> bool {
         let Some(record) = Record::restored(record, options, payload) else { return false };
@@ -61,33 +63,49 @@ impl Tasks {
     /// Adds the row of a feature. Returns false if it is invalid, a duplicate or in the wrong order.
     pub(crate) fn restore_row(&mut self, item: Item) -> bool {
         match item {
+            // The external worker of an attempt, and what attempts have reported.
             Item::Runner(attempt, runner) => self.restore_runner(attempt, runner),
             Item::Checkpoint(task, revision, value) => self.restore_checkpoint(task, revision, value),
             Item::Progress(task, progress) => self.restore_progress(task, progress),
             Item::Notes(task, notes) => self.restore_notes(task, notes),
+
+            // The start conditions of a task, and the offset between the wall clock and cluster time.
             Item::Plan(task, conditions, after) => self.restore_plan(task, conditions, &after),
             Item::Date(ahead_ms) => self.restore_date(ahead_ms),
+
+            // Undo tasks: the one that is running for a task, and the stored ones.
             Item::Undoing(task, undoing) => self.restore_undoing(task, undoing),
             // This form of an undo task has no options.
             Item::Undo(task, number, spec) => self.restore_undo(task, number, TaskDefinition::verbatim(spec).into()),
             Item::UndoRecord(task, number, undo) => self.restore_undo(task, number, undo),
+
+            // Limits, and the tasks that name them. `seat` is a task's position in the queues for permits.
             Item::Limit(name, limit, window) => self.restore_limit(&name, limit, window),
             Item::LimitedTask(task, limited) => self.restore_limited(task, limited, None),
             Item::SeatedTask(task, limited, seat) => self.restore_limited(task, limited, Some(seat)),
             Item::PermitClaim(task) => self.permits.restore_claim(task),
+
+            // The facts that decide how long a record or an idempotency key is kept.
             Item::Acknowledged(task) => self.add_acknowledged(task),
             Item::Pin(follower, task) => self.pin(follower, task),
             Item::SpentKey(task, key, end) => self.add_spent_key(task, key, end),
+
+            // After a restore or a recovery, the mark that the lost cluster may have run this task.
             Item::Doubt(task, mark) => self.mark_in_doubt(task, mark),
             Item::Workflow(item) => self.restore_workflow(item),
             Item::Job(item) => self.restore_job(item),
             Item::Stopping(stopping) => self.restore_stopping(stopping),
+            // The tasks for which a dead task still waited when it ended.
             Item::Unmet(task, unmet) => self.restore_unmet(task, unmet),
+            // The task that has taken over the work of a finished one, such as its replay.
             Item::Successor(task, next) => self.add_successor(task, next),
+            // A range of ids of tasks whose data was erased.
             Item::Erased(number, first, last) => self.restore_erased(number, first, last),
             Item::Upload(upload) => self.restore_upload(upload),
+            // The number of task ids that uploads have taken.
             Item::UploadIds(count) => self.restore_upload_ids(count),
             Item::Archive(item) => self.restore_archive(item),
+            // The size of a task's steps, signals, checkpoints and undo records, for the quota of its prefix.
             Item::Attachments(task, bytes) => self.restore_attachments(task, bytes),
             _ => false,
         }
@@ -95,7 +113,7 @@ impl Tasks {
 }
 
 impl StoredTask {
-    /// Returns the records of a snapshot image for this task: its input if that is large, and then the task.
+    /// Returns the entries of a snapshot image for this task: its input if that is large, and then the task.
     pub(in crate::tasks) fn into_entries(self) -> impl Iterator<Item = ImageEntry> {
         let (payload, task) = match self {
             Self::Packed(task) => (None, ImageEntry::PackedTask(task)),

@@ -3,6 +3,10 @@
 //! [`PackedOptions`] is a list of the options that are set, so a task without options pays nothing for them. Cluster
 //! versions 4 to 7 have one variant for each option. All later options share one variant, so a new option needs no new
 //! variant. The order of the list is a part of a record's hash, so a record keeps the list exactly as it was given.
+//!
+//! For example, a task with a tenant and some resources has the list `[Tenant("acme"), Numbered(rest)]`, where `rest`
+//! is an `Options` in which only the resources are set. `From<Options>` packs a list, and `unpack` reverses that.
+//! Unpacking copies everything, so most methods here read a single option in place.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -111,7 +115,8 @@ impl PackedOptions {
         self.numbered()?.job.as_ref()
     }
 
-    /// Returns [`Options::defaults`] without unpacking the list.
+    /// Returns [`Options::defaults`] without unpacking the list. These are the default settings of the worker of the
+    /// task's last attempt.
     pub fn defaults(&self) -> Option<&PolicyChoices> {
         self.numbered()?.defaults.as_deref()
     }
@@ -131,12 +136,13 @@ impl PackedOptions {
         self.numbered().is_some_and(|options| options.has_steps)
     }
 
-    /// Returns [`Options::resumes`] without unpacking the list.
+    /// Returns [`Options::resumes`] without unpacking the list. This is the earlier task whose step keys this task
+    /// reuses.
     pub fn resumes(&self) -> Option<&Resumed> {
         self.numbered()?.resumes.as_deref()
     }
 
-    /// Returns [`Options::from_step`] without unpacking the list.
+    /// Returns [`Options::from_step`] without unpacking the list. This is the first step that a replay runs again.
     pub(crate) fn first_step(&self) -> Option<&str> {
         self.numbered()?.from_step.as_deref()
     }
@@ -151,7 +157,8 @@ impl PackedOptions {
         self.numbered().is_some_and(|options| options.undoes_step)
     }
 
-    /// Returns [`Options::child_key`] without unpacking the list.
+    /// Returns [`Options::child_key`] without unpacking the list. This is the idempotency key of a child task's
+    /// attempts.
     pub(crate) fn child_key(&self) -> Option<ChildKey> {
         self.numbered()?.child_key.as_deref().copied()
     }
@@ -161,7 +168,7 @@ impl PackedOptions {
         self.numbered()?.on_failure.as_ref()?.unpack()
     }
 
-    /// Returns [`Options::hook_for`] without unpacking the list.
+    /// Returns [`Options::hook_for`] without unpacking the list. This is the failure for which a hook runs.
     pub fn hook_for(&self) -> Option<&FailureNotice> {
         self.numbered()?.hook_for.as_deref()
     }
@@ -184,7 +191,7 @@ impl PackedOptions {
         [parent, self.cause(), self.replay_of()].into_iter().flatten()
     }
 
-    /// Returns [`Options::origin`] without unpacking the list.
+    /// Returns [`Options::origin`] without unpacking the list. This is the original task of a replay or a retry.
     pub fn origin(&self) -> Option<&Resumed> {
         self.numbered()?.origin.as_deref()
     }
@@ -195,12 +202,13 @@ impl PackedOptions {
         self.numbered().is_some_and(|options| options.is_lingering)
     }
 
-    /// Returns true if it has an option that only the state sets.
+    /// Returns true if it has an option that only the replicated state sets, and never a submitter.
     pub(crate) fn has_facts_of_state(&self) -> bool {
         self.numbered().is_some_and(|options| options.has_any_of(OptionOwner::State))
     }
 
-    /// Returns [`Options::survive_outage`] without unpacking the list.
+    /// Returns [`Options::survive_outage`] without unpacking the list. An attempt continues for this long after its
+    /// worker has failed to renew its session.
     pub fn survive_outage(&self) -> Duration {
         self.numbered().map_or(Duration::ZERO, |options| options.survive_outage)
     }
@@ -267,7 +275,8 @@ impl PackedOptions {
         // An option is misplaced if it is inside `Numbered` although it has its own variant. Packing would move it out.
         let is_misplaced = self.numbered().is_some_and(|rest| Self::from(rest.clone()).numbered() != Some(rest));
         // `or` keeps only the first entry of each variant, so it changes a list in which a variant is repeated.
-        if is_misplaced || Self::default().or(self.clone()) != *self || self.tenant() == Some("") {
+        let has_repeated_variant = || Self::default().or(self.clone()) != *self;
+        if is_misplaced || has_repeated_variant() || self.tenant() == Some("") {
             return Err(Refused::Invalid("a task has each option once, and a tenant has a name".into()));
         }
         Ok(())
@@ -283,6 +292,7 @@ impl PackedOptions {
         self
     }
 
+    /// Returns the options that have no variant of their own, if any of them is set.
     fn numbered(&self) -> Option<&Options> {
         self.0.iter().find_map(|entry| if let OptionEntry::Numbered(options) = entry { Some(&**options) } else { None })
     }

@@ -5,7 +5,8 @@
 //! the encoding, and the cluster version that introduced it.
 //!
 //! A query chooses a `TaskPart`, which decides which of the large or costly fields are filled in. A task *sleeps* while
-//! it has no attempt and waits for the end of a step. A *member* is a task of a job.
+//! it has no attempt and waits for the end of a step. A *member* is a task of a job. An attempt is *live* while it has
+//! its grant. Each check of `self.version` leaves out a field that older cluster versions do not have.
 
 use std::collections::BTreeSet;
 
@@ -158,27 +159,31 @@ impl Tasks {
         })
     }
 
+    /// Collects the details of one task. Returns `None` if it has no record, or if `part` is `Notable` and it is not.
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
         // The notes are small facts beside the record, such as a warning, or the output of a cancelled attempt.
         let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
         let is_held = self.in_doubt.is_held(task);
+        // `has_standing` is true if the task sleeps, is paused or is closing.
         let is_notable =
             || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_standing(task);
         if part == TaskPart::Notable && !is_notable() {
             return None;
         }
 
-        // Build the definition. Only the part `Input`, from which a client makes a replay, has the input.
+        // Build the definition. It includes the limits that the task names, which `permits` stores. Only the part
+        // `Input`, from which a client makes a replay, has the input.
         let record = self.records.read(task)?;
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
-        // A done command has lost its input, but its options keep the beginning of its command line.
+        // The input of a task is dropped when it is done. If it ran a command, its options keep the beginning of the
+        // command line.
         let kept_input_start = definition.options.input_start.take();
         if part == TaskPart::Input {
             // A purge sets the retention period to zero, which a replay must not inherit.
             definition.spec.keep = self.keep_before_purge(task);
-            // The options that only the state sets are cleared. A client of version 8 does not know them, and would
-            // copy them into its replay.
+            // Clear the options in which the state records what has happened to this task, such as its restarts. A
+            // client of version 8 does not know them, and would copy them into its replay.
             definition.options = Options {
                 origin: None,
                 is_lingering: false,
@@ -196,6 +201,8 @@ impl Tasks {
         } else {
             definition.clear_input();
             // A task repeats earlier work if it is a replay, or has a predecessor in its chain of replays and retries.
+            // `back_from` walks that chain, beginning with the task itself. The `origin` is the first task of the
+            // chain.
             let is_repetition =
                 definition.options.replay_of.is_some() || self.lineages.back_from(task).nth(1).is_some();
             if is_repetition && self.version >= Version::V9 {
@@ -217,6 +224,7 @@ impl Tasks {
         details.line =
             record.options.job().filter(|_| self.version >= Version::V10).and_then(|job| self.jobs.line_of(job));
         details.is_acknowledged = self.acknowledged.may_evict(task, stage);
+        // A task is pinned while a task that depends on it needs its result.
         details.is_delivered = notes.is_delivered && !self.pins.has(task);
         details.is_held = is_held;
         self.add_step_details(&mut details);

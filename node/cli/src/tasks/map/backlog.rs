@@ -4,7 +4,11 @@
 //! slow, it is still *in flight* while the results of lines 2 and 3 wait here. The backlog decides when the next line
 //! may be submitted.
 //!
-//! The cluster cannot evict the outputs of the lines in flight, so `map` also adapts its pace to the quota.
+//! The cluster must keep each output until `map` has received it, so `map` also adapts its pace to the quota. A small
+//! output is stored in its task's record. A large one is a file on a node, which the record only names.
+//!
+//! A new line waits in `wait_for_capacity`, and then passes `begin`, `add` and `pop`. If the output of a line was lost,
+//! the line is submitted again, and asks `take_turn` for permission first. `allows` has the limits for both.
 //!
 //! # Invariants
 //!
@@ -40,6 +44,7 @@ struct BacklogLines {
     /// The lines in flight whose output is missing, and that wait for their turn to be submitted again. They have no
     /// task.
     resubmitting: BTreeSet<u64>,
+    /// The lines that have ended, and wait to be printed.
     results: BTreeMap<u64, EndedLine>,
     /// Size of the results, in bytes.
     bytes: usize,
@@ -76,9 +81,10 @@ impl PrintBacklog {
         let mut has_turn = false;
         self.lines.send_modify(|lines| {
             lines.resubmitting.insert(number);
-            let (earlier, with_task) =
-                (lines.in_flight.range(..number).count(), lines.in_flight.len() - lines.resubmitting.len());
-            // The first unfinished line ignores the limits on bytes, because all other lines wait for it.
+            let earlier = lines.in_flight.range(..number).count();
+            let with_task = lines.in_flight.len() - lines.resubmitting.len();
+            // Only earlier lines count against the quota, so that they go first. The first unfinished line ignores the
+            // limits on bytes, because all other lines wait for it.
             has_turn = with_task < self.window && (earlier == 0 || self.allows(lines, earlier));
             if has_turn {
                 lines.resubmitting.remove(&number);

@@ -1,11 +1,15 @@
-//! The part of `tenure map` that waits for tasks, and submits a line again if the cluster has dropped its work.
+//! The part of `tenure map` that waits for tasks, and submits a line again if its result or its output is lost.
 //!
-//! A *run* is one invocation of `tenure map`, which submits one task for each *line* of its input. A line can get a new
-//! task for two reasons. The cluster may have dropped its work (see `result_of`). Or the task has succeeded, but the
-//! file with its output was lost together with its node. To *remake* the output is to run the line again.
+//! A *run* is one invocation of `tenure map`, which submits one task for each *line* of its input. For each line,
+//! `wait` takes two steps, and each of them may give the line a new task (`replace`):
 //!
-//! `wait` calls `result_of`, which waits for the task, and then `fetch`, which gets its output. Both use `replace` to
-//! give the line a new task. `submitter.open` holds the tasks that the run must cancel if it stops early.
+//! 1. `result_of` waits for the task to end. It replaces the task if the cluster was too full to store the result, or
+//!    has cancelled the task because the run's session had ended.
+//! 2. `fetch` gets the output. It replaces the task if the file with the output is damaged, or was lost together with
+//!    its node. This is called *remaking* the output.
+//!
+//! An at-most-once task is never replaced (`may_run_twice`). `submitter.open` has the ids of the tasks whose output the
+//! run still lacks. If the run stops early, `cancel_all` cancels them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +35,7 @@ use crate::tasks::outputs::OutputError;
 pub(super) struct ResultWaiter<'a> {
     pub(super) submitter: &'a LineSubmitter,
     pub(super) printer: &'a LinePrinter,
+    /// Reports the end of each task.
     pub(super) ends: EndWatcher,
     /// The tasks whose records the run does not need any more.
     pub(super) acknowledgements: Acknowledgements,
@@ -125,7 +130,8 @@ impl ResultWaiter<'_> {
                 self.submitter.check_running()?;
             }
             if is_given_up(&view) {
-                // Forget the ended session, so that the next tasks belong to a new one.
+                // `presence` has the session that shows the cluster that this run still waits. The task's idempotency
+                // key names the ended session. Forget that session, so that the next tasks belong to a new one.
                 self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
             }
             let is_refused = compat::is_result_refused(&view);
@@ -134,6 +140,7 @@ impl ResultWaiter<'_> {
                 return Ok(EndedLine { attempts, ..EndedLine::new(task, &view) });
             }
             if is_refused {
+                // This prints the message, unless the user was told a short time ago.
                 self.submitter.shortage.note("the cluster is full, and lines whose outputs did not fit run again");
             }
             self.replace(&mut task).await?;

@@ -4,6 +4,10 @@
 //! For example, a subscription may restart after each month's payment, with the next month as its input. So its steps
 //! do not accumulate, however long it runs. Other systems call this continue-as-new.
 //!
+//! `restart` checks the request, and `begin_round` performs it. The other functions manage the input of the new round,
+//! which usually replaces the input in the task's record. A member of a job is the exception (see the invariants). That
+//! includes the children of a workflow, because the children of each step form a job.
+//!
 //! The parameter `step` is the context of the command that is being applied, and not a step of the workflow. `metadata`
 //! has the keys and counters that the *effects* of a restart change.
 //!
@@ -71,7 +75,8 @@ impl Tasks {
             return Err(StepPause::at_restart("the cluster is full, and has no room for a larger input"));
         }
 
-        // Applying the effects is the last thing that can fail. The old round's undo records are then discarded.
+        // Applying the effects is the last thing that can fail. The old round's *undo records*, the undo tasks that it
+        // has stored outside of steps, are then discarded.
         metadata.perform_at_end(&restart.effects, step).map_err(|why| StepPause::at_restart(&why))?;
         self.undo.forget(id);
         self.begin_round(id, restart, /* has_begun */ true);
@@ -87,8 +92,8 @@ impl Tasks {
         // Remove what the old round has stored.
         self.clear_steps(id);
         if !self.has_undo_records(id) {
-            // Undo records are undo tasks that were stored outside of steps. After a restore, they may be marked as
-            // uncertain (`in_doubt`). Without records, that mark is not needed.
+            // After a restore, a task's undo records may be marked as uncertain (`in_doubt`), because the lost cluster
+            // may have run them. With no records left, remove that mark.
             self.in_doubt.settle_undo(id);
         }
         self.reports.forget_checkpoint(id);
@@ -141,6 +146,7 @@ impl Tasks {
     pub(super) fn check_new_input(&self, id: TaskId, input: &Bytes) -> Result<(), Refused> {
         let (record, is_same) = (self.records[&id].record(), self.round_input(id).input == *input);
         let may_change = self.version >= Version::V10 || record.options.job().is_none();
+        // `require` refuses with the code unless its condition holds. The zero is a detail that these codes do not use.
         require(is_same || may_change, RefusalCode::MEMBER_INPUT, 0)?;
         require(is_same || record.spec().kind != EXEC, RefusalCode::UNFIT_REMEDY, 0)
     }
@@ -154,14 +160,15 @@ impl Tasks {
         task
     }
 
-    /// Lets the task that repeats a job's member continue with the input of that member's last round.
+    /// Lets `to`, a task that runs the job member `from` again, continue with the input of that member's last round.
     pub(super) fn pass_round_input(&mut self, from: TaskId, to: TaskId) {
         if let Some(input) = self.workflows.round_inputs.get(&from).cloned() {
             self.workflows.round_inputs.insert(&to, input);
         }
     }
 
-    /// Removes the steps of a task with their undo tasks and their jobs, except for the untaken signals.
+    /// Removes the steps of a task, with their undo tasks and their children. A signal is stored as a step, too, and
+    /// stays if no wait has taken it.
     fn clear_steps(&mut self, id: TaskId) {
         while self.workflows.pop_undo(id).is_some() {}
         let mut steps = Vec::from_iter(self.workflows.steps_after(id, "").cloned());

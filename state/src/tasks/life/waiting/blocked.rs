@@ -1,8 +1,8 @@
 //! The list of *blocked* tasks that the state gives to the master (M5 in `docs/internals/rules.md`).
 //!
-//! A task under a limit takes a permit before it waits for a worker. Suppose that no worker can run it, because waiting
-//! parents hold the memory that it needs. The task then returns its permit, so that other tasks can use it, and is
-//! called blocked.
+//! A task under a limit takes a permit before it waits for a worker. Suppose that no worker can run it, because the
+//! memory that it needs is held by tasks that wait for their children. The task then returns its permit, so that other
+//! tasks can use it, and is called blocked.
 //!
 //! A task without its permits is not in the queues from which the master assigns tasks. But the master must still
 //! reserve resources for it, so `WaitingTasks`, the master's view of the waiting tasks, includes this separate list.
@@ -20,8 +20,9 @@ use crate::types::TaskId;
 /// The tasks that have no permits because no worker can run them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockedTasks {
-    /// The tasks, ordered by their kind, labels and resources. These keys do not track a task's depth, which can
-    /// change, so the complete requirements are read from `records`.
+    /// The tasks, ordered by their requirements: kind, labels and resources. Requirements also include a task's nesting
+    /// depth, which can change and is not tracked in these keys. So `blocked` reads the complete requirements from
+    /// `records`.
     tasks: OrdSet<(Arc<Requirements>, TaskId)>,
     /// A copy of the state's map of all task records, which shares its memory with the original. While such a copy
     /// exists, each change of a record is more expensive. So this is empty if no task is blocked.
@@ -57,10 +58,10 @@ impl WaitingTasks {
         })
     }
 
-    /// Returns true if this task is blocked.
+    /// Returns true if this task is blocked, or takes no permits because its kind is paused.
     pub fn is_blocked(&self, task: TaskId) -> bool {
-        // `slot_bound.limited` has all tasks with limits. `Paused` is the stage of a task that could take its permits,
-        // but that no worker can run, or whose kind is paused.
+        // `limited` has all tasks that name a limit, each with its progress towards its permits. The stage `Paused`
+        // covers the blocked tasks, and also the tasks whose kind an operator has paused.
         self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == PermitStage::Paused)
     }
 }

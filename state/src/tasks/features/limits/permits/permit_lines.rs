@@ -1,23 +1,26 @@
 //! The order of the tasks that wait for permits: tenants take turns, and old tasks move up.
 //!
-//! Each limit has a *line*, the queue of the tasks that wait for its permits. A task stands in the lines of all its
-//! limits, whose names are `task.names`. It is *admitted* when it gets its permits. A task on *standby* was admitted
-//! but found no worker, and waits for one without its permits.
+//! Each limit has a *line*, the queue of the tasks that wait for its permits. A task waits in the lines of all its
+//! limits, whose names are `task.names`, until it is *admitted*, which means that it gets its permits. All lines must
+//! have the same order, or two tasks could wait for each other. So a task gets one position for all its lines when it
+//! joins them. This is its [`PermitSeat`], which consists of a priority and a number called its *turn*.
 //!
-//! Suppose that tenant A has 1,000 tasks in the line of a limit, and tenant B adds one. B's task should not wait for
-//! all of them. So each task gets a *turn*, a number that is one greater than both the turn of its tenant's last task
-//! in line and the turn of the first task in line. B's task then waits for about one task of each other tenant.
+//! # Tenants take turns (`next_seat`)
 //!
-//! All lines must have the same order, or two tasks could wait for each other. So a task gets one position for all its
-//! lines when it joins them. This is its [`PermitSeat`]: a priority and a turn.
+//! Suppose that tenant A has 1,000 tasks in a line, with the turns 7 to 1,006, and tenant B adds its first task. That
+//! task should not wait for all of A's. So a new task's turn is one more than the turn of the first task in line, or of
+//! its own tenant's last task if that is greater. B's task gets turn 8, and A's next task gets turn 1,007.
+//!
+//! # Old tasks move up (`move_up_overtaken`)
 //!
 //! A steady stream of tasks with a high priority would starve the others. So in one of [`AGED_EVERY`] admissions, on
-//! average, the oldest task that the admitted one has overtaken *moves up* to the admitted task's priority.
+//! average, the oldest task that the admitted one has overtaken gets the admitted task's priority, and turn 0.
 //!
-//! The main functions are `next_seat`, which computes the position, and `move_up_overtaken`. They search two sorted
-//! sets of `Permits`. `lines` has all lines, as pairs of a limit's name and a position. `turns` has the waiting tasks
-//! by limit, tenant and position. `get_next` and `get_prev` return the nearest element of a whole set, which may belong
-//! to another limit or priority, so each search checks what it has found.
+//! # The indexes
+//!
+//! Both functions search sorted sets in `Permits`. `lines` has the lines of all limits, as pairs of a limit's name and
+//! a position. `turns` has the waiting tasks by limit, tenant and position. `get_next` and `get_prev` return the
+//! nearest element of a whole set, which may belong to another limit or priority, so each search checks its result.
 //!
 //! # Invariants
 //!
@@ -54,8 +57,8 @@ pub(super) struct LinePosition {
     pub(super) task: TaskId,
 }
 
-/// The waiting tasks by limit and tenant. This includes the tasks that must first wait for another task with the same
-/// `one_per` key.
+/// The type of the index `turns`: the waiting tasks by limit, tenant and position. This includes the tasks that must
+/// first wait for another task with the same `one_per` key, which lets only one of its tasks run at a time.
 pub(super) type PermitLines = OrdSet<(Arc<str>, Arc<str>, LinePosition)>;
 
 impl PermitSeat {
@@ -91,9 +94,9 @@ impl LimitedTask {
 }
 
 impl Permits {
-    /// Returns the position for a task that joins the lines. `before` is the stage from which it comes. A task that has
-    /// had its turn already goes to the front.
-    pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: PermitStage) -> Option<PermitSeat> {
+    /// Returns the position for a task that joins the lines. A task that has waited in the lines before does not wait
+    /// behind its tenant's other tasks again.
+    pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, previous_stage: PermitStage) -> Option<PermitSeat> {
         // A task from cluster version 3 has no `PermitSeat`, and gets none.
         task.seat?;
         let priority = task.priority;
@@ -103,12 +106,14 @@ impl Permits {
             return Some(PermitSeat::first(priority));
         }
 
-        // Turn 0 is the foremost position. From cluster version 9 on, the search begins at turn 1, so it ignores the
-        // tasks in that position and puts no task there.
-        let begin = LinePosition { turn: u64::from(self.version >= Version::V9), ..LinePosition::before(priority) };
-        // A *front* is the first task with this priority at one of the task's limits. The tasks on standby count as
-        // fronts, too. While such a task lacks a worker, the tasks that need the same workers are taken out of the
-        // lines, so it has to stand for them.
+        // Turn 0 is the foremost position. From cluster version 9 on, the search begins at turn 1, so that a task does
+        // not derive its turn from a task in that special position. In older versions, it begins at turn 0.
+        let lowest_turn = u64::from(self.version >= Version::V9);
+        let begin = LinePosition { turn: lowest_turn, ..LinePosition::before(priority) };
+
+        // Find the first task with this priority, the *front*, at each of the task's limits. The tasks on *standby* are
+        // searched, too. Such a task was admitted but found no worker, and has left its permits to others. Meanwhile,
+        // the tasks that need the same workers are taken out of the lines, so its turn represents theirs.
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
 
@@ -121,9 +126,9 @@ impl Permits {
 
         // A task that returns to the lines, for its next attempt (`Later`) or after it was admitted, joins the earliest
         // front. Any other task goes behind all fronts, and behind its tenant's last tasks.
-        let turn = match before {
+        let turn = match previous_stage {
             PermitStage::Later(_) | PermitStage::Admitted | PermitStage::Standby => {
-                fronts.map(|front| front.turn).min().unwrap_or(begin.turn)
+                fronts.map(|front| front.turn).min().unwrap_or(lowest_turn)
             }
             _ => fronts.chain(last_of_tenant).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
         };
