@@ -7,6 +7,16 @@
 //!
 //! A *grant* is the decision that a worker runs an attempt, and its fencing token (`fence`) identifies it. A grant is
 //! *live* until the attempt ends or is taken back.
+//!
+//! The changes about tasks form four groups:
+//!
+//! * **The usual life.** A task that fails once and then succeeds emits `Submitted`, `Assigned`, `Pending`, `Assigned`
+//!   and `Ended`.
+//! * **Responses to the master.** The master's decisions go through the log, and may be outdated when they are applied.
+//!   `Judged`, `Void` and `Redeemed` tell the master what became of a decision.
+//! * **Waiting.** A task may be unable to start, for example before its start time or without a permit of a limit.
+//!   `HeldBack`, `Due`, `Readmitted` and `Undone` tell the master when it may assign the task.
+//! * **Stopping.** An attempt that has lost its grant may still run. `Stopping` and `Stopped` enclose that period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -184,12 +194,15 @@ pub enum ClusterChange {
     Key(KeyChange),
     /// The ZooKeeper-style tree changed. This is for the gateway, which keeps a copy of it, not for the master.
     Tree(TreeChange),
-    /// A primitive changed. This is for clients that watch the primitive or wait for a claim, not for the master.
+    /// A lock or another coordination primitive changed. This is for clients that watch the primitive or wait for a
+    /// claim, not for the master.
     Right(Box<RightChange>),
-    /// The earliest time at which a session or record expires. Sent when it changes, and after every `Expire`. If the
-    /// time has already passed, another `Expire` is needed, because each one ends a limited number.
+    /// The earliest time at which a session or record expires, so that the master must propose the command `Expire`.
+    /// Sent when it changes, and after every `Expire`. If the time has already passed, another `Expire` is needed,
+    /// because each one ends a limited number.
     NextExpiry(ClusterTime),
-    /// A task that was held back by its plan or by a limit waits for a worker from now on.
+    /// A task that was held back by a limit or by its plan, which is its start time and its dependencies, waits for a
+    /// worker from now on.
     Due(TaskId),
     /// The earliest time of a task's next attempt has changed, because its previous attempt has stopped, or its undo
     /// tasks or its pause have ended.

@@ -1,9 +1,16 @@
 //! The links of a process. The table knows the current link of each peer and assigns each frame to its link.
 //!
-//! A *frame* is one unit of bytes on a link. Its *envelope* names the sender, the receiver, the cluster and the link,
-//! so that a late frame of an earlier connection or process is recognised. Received messages wait in the *inbox* of the
-//! process. `send` sends a message immediately, whereas `gather` may keep it until the next `flush`, so that several
-//! messages share a frame. A *generation* numbers the links of this process.
+//! Suppose that node B restarts and connects to this process again. `admit` replaces B's old link with the new one, and
+//! `send` uses the new link from then on. A *frame*, the unit of bytes on a link, may still arrive late from B's old
+//! connection. So each frame has an *envelope*, which names the sender, the receiver, the cluster and the link.
+//! `receive` drops a frame whose envelope does not match the current link. The messages of the other frames go to the
+//! *inbox*, the queue from which this process reads the messages and events of all its links.
+//!
+//! A link is identified in two ways:
+//!
+//! * Each side chooses a random number for it, its `name`, and tells the other side in its hello. An envelope carries
+//!   the number that the receiver has chosen.
+//! * Within this process, its `generation` is a counter that is greater for each new link.
 //!
 //! # Invariants
 //!
@@ -33,6 +40,7 @@ use super::{Closed, LinkEvent, LinkIdentity, LinkRole, MessageClass, Peer, SendE
 /// The links of one process.
 pub(super) struct LinkTable {
     pub identity: LinkIdentity,
+    /// The data that all links share: this process's cluster, the counters of dropped frames, and the inbox's sender.
     pub common: Arc<Common>,
     /// The cluster of the last peer that has sent a frame, as long as this process is in no cluster itself.
     peers_cluster: Mutex<ClusterId>,
@@ -57,9 +65,9 @@ pub(super) struct NewPeer {
     pub incarnation: Incarnation,
     pub role: LinkRole,
     pub addr: SocketAddr,
-    /// Our number for the link.
+    /// Our random number for the link, which we expect in the peer's envelopes.
     pub name: u64,
-    /// The peer's number for the link.
+    /// The peer's random number for the link, which we write into our envelopes.
     pub peers_name: u64,
 }
 
@@ -141,9 +149,11 @@ impl LinkTable {
         self.link(to).ok_or(SendError::NoLink)?.send(class, body)
     }
 
+    /// Like `send`, but may keep the message until the next `flush`, so that several messages share a frame.
     pub(super) fn gather(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         let link = self.link(to).ok_or(SendError::NoLink)?;
-        if link.gather(class, body)? {
+        let needs_flush = link.gather(class, body)?;
+        if needs_flush {
             self.unflushed.lock().push(link);
         }
         Ok(())
@@ -163,6 +173,9 @@ impl LinkTable {
             // Late frames of a link that was replaced end here as well.
             _ => return self.common.counters.count(Dropped::Foreign),
         };
+
+        // A process that is in no cluster yet records the clusters of its peers: the latest one in the table, and each
+        // peer's own in its link.
         let cluster = self.cluster();
         if cluster == ClusterId::NONE && envelope.cluster != ClusterId::NONE {
             *self.peers_cluster.lock() = envelope.cluster;
@@ -173,6 +186,8 @@ impl LinkTable {
             self.close(&link, Closed::OtherCluster);
             return;
         }
+
+        // The link puts the frame's messages into the inbox. `Goodbye` is the peer's leave message.
         match link.receive(envelope.body) {
             Ok(EnvelopeMeaning::Something) => {}
             Ok(EnvelopeMeaning::Goodbye) => {
@@ -197,6 +212,7 @@ impl LinkTable {
         *self.peers_cluster.lock()
     }
 
+    /// Returns the cluster that `node` has named in its frames while this process was in no cluster.
     pub(super) fn cluster_of(&self, node: NodeId) -> Option<ClusterId> {
         self.link(node)?.peers_cluster.get().copied()
     }
@@ -218,6 +234,7 @@ impl LinkTable {
         self.links().iter().filter(|link| link.is_up()).map(|link| link.peer).collect()
     }
 
+    /// Puts an event into the inbox.
     pub(super) fn report(&self, event: LinkEvent) {
         let _ = self.common.events.send(InboxItem::Event(event));
     }
@@ -251,8 +268,8 @@ impl LinkTable {
     /// Returns true if `old` stays, although both sides agreed on `new`.
     ///
     /// A node dials only if it has no working link. So an old link between the same two processes is replaced.
-    /// The exception is when both nodes may have dialled at the same time: then the link that the greater node dialled
-    /// stays.
+    /// The exception is when both nodes may have dialled at the same time: both must keep the same link, so they
+    /// keep the one that was dialled by the node with the greater id.
     fn keeps_old_link(&self, old: &Link, new: &Link) -> bool {
         let (ours, theirs) = (self.identity.node, new.peer.node);
         match old.peer.incarnation.cmp(&new.peer.incarnation) {

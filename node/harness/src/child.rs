@@ -31,8 +31,9 @@ use super::{launcher, watchdog};
 #[derive(Debug)]
 pub(super) struct Child {
     process: Process,
-    ended: Option<ExitStatus>,
-    /// True if the process has ended after [`Self::terminate`], and the rest of its group has not been killed yet.
+    /// Set once the process has ended and was waited for.
+    exit_status: Option<ExitStatus>,
+    /// True if `ended_with_group` has seen the process end, and has put off killing the rest of its group.
     has_survivors: bool,
     /// True if the process has died of SIGTERM while others of its group were running. It is then probably a wrapper,
     /// such as `sh -c`, around the real program.
@@ -54,7 +55,7 @@ impl Child {
         // The kernel sends that signal when the starting thread ends, so `launcher` uses a thread that never ends.
         let child = Self {
             process: launcher::spawn(command)?,
-            ended: None,
+            exit_status: None,
             has_survivors: false,
             is_wrapper: false,
             frozen_groups: BTreeSet::new(),
@@ -71,20 +72,20 @@ impl Child {
 
     /// Returns the exit status, if the process has ended.
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none() {
-            self.ended = self.process.try_wait().ok().flatten();
-            if self.ended.is_some() {
+        if self.exit_status.is_none() {
+            self.exit_status = self.process.try_wait().ok().flatten();
+            if self.exit_status.is_some() {
                 self.end_group();
             }
         }
-        self.ended
+        self.exit_status
     }
 
     /// Freezes the process with all its descendants, including those in other process groups.
     pub(super) fn freeze_all(&mut self) {
         self.signal(Signal::SIGSTOP);
         // A descendant may start another one before it is frozen.
-        while self.ended.is_none()
+        while self.exit_status.is_none()
             && let new = &descendant_groups(self.group()) - &self.frozen_groups
             && !new.is_empty()
         {
@@ -114,15 +115,18 @@ impl Child {
         self.signal(Signal::SIGTERM);
     }
 
-    /// Returns the exit status after [`Self::terminate`]. A wrapper such as `sh -c` dies of SIGTERM immediately, so
-    /// then the program that it has started must have ended, too.
+    /// Returns the exit status after [`Self::terminate`], or `None` while the shutdown is still in progress.
+    ///
+    /// A program that shuts down gracefully handles SIGTERM and then exits. So a process that has died of that signal
+    /// while its group still runs is taken for a wrapper such as `sh -c`, and the rest of the group must end, too.
     pub(super) fn ended_with_group(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none() {
-            self.ended = Some(self.process.try_wait().ok().flatten()?);
+        if self.exit_status.is_none() {
+            self.exit_status = Some(self.process.try_wait().ok().flatten()?);
             self.has_survivors = true;
         }
-        let is_terminated = self.ended.is_some_and(|status| status.signal() == Some(Signal::SIGTERM as i32));
-        if self.has_survivors && is_terminated && platform::system().group_runs(self.group()) {
+        let has_died_of_sigterm =
+            self.exit_status.is_some_and(|status| status.signal() == Some(Signal::SIGTERM as i32));
+        if self.has_survivors && has_died_of_sigterm && platform::system().group_runs(self.group()) {
             self.is_wrapper = true;
             return None;
         }
@@ -143,13 +147,14 @@ impl Child {
         self.wait();
     }
 
-    /// Waits until the process has ended.
+    /// Waits until the process has ended, and kills the rest of its group.
     pub(super) fn wait(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none() || std::mem::take(&mut self.has_survivors) {
-            self.ended = self.process.wait().ok();
+        // With survivors, the process has ended already, so `process.wait` only repeats its status.
+        if self.exit_status.is_none() || std::mem::take(&mut self.has_survivors) {
+            self.exit_status = self.process.wait().ok();
             self.end_group();
         }
-        self.ended
+        self.exit_status
     }
 
     /// Returns the last lines that the process printed.

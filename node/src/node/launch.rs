@@ -5,9 +5,16 @@
 //! the actors' thread and the application's runtime. The *file service* copies and fetches the files of tasks, on a
 //! second such thread.
 //!
-//! `fatal` records the reason why the node must stop. `mastership` is a channel with what this node knows about its
-//! cluster and the master. A `…_feed` passes inputs to the actors, and the *tags* are what this node tells others about
-//! itself through gossip.
+//! `begin` is one long sequence of seven numbered steps, each of which can be read alone. Step 3 starts the actors, and
+//! returns `node_runtime`. The later steps connect the other parts to the actors through its handles:
+//!
+//! | handle | purpose |
+//! |---|---|
+//! | `mastership()` | a channel with what this node knows about its cluster and the master |
+//! | `probe()` | reads the status of the replica |
+//! | `traces()` | a view of the linked peers and of the worker's session; it is unrelated to tracing |
+//! | `output()` | exchanges task logs, outputs and files with other nodes |
+//! | `worker_feed()`, `membership_feed()` | pass inputs and news about members to the actors |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -114,14 +121,16 @@ impl Node {
     async fn begin(mut plan: LaunchPlan) -> Result<Self, StartError> {
         log_test_switches();
 
-        // Step 1: the service threads and the executor.
+        // Step 1: the service threads, and the executor (`handlers`), which runs the attempts of tasks.
+        // Any part can stop the node by recording the reason in `fatal`.
         let fatal = Fatal::default();
         let service_thread = ServiceThread::start(fatal.clone()).map_err(start_errors::thread)?;
         let file_thread = ServiceThread::named("tenure-files", fatal.clone()).map_err(start_errors::thread)?;
         let zone = plan.offer.zone().map(str::to_owned);
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
-        // An attached task is one that ends when the session of its client ends.
+        // An attached task is one that ends when the session of its client ends. The executor asks for such sessions to
+        // be watched through `attachments`, and step 6 serves these requests.
         let (attachments, attachment_requests) = SessionWatcher::new();
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
@@ -134,8 +143,10 @@ impl Node {
 
         // Step 2: the credentials and the join list, from the data directory.
         if let Some(directory) = directory {
+            // Finish a recovery of this directory, if one was interrupted.
             actors::store::complete_recovery(directory).map_err(|error| start::node_runtime(error.into()))?;
         }
+        // Refuse a directory that belongs to a cluster with another name.
         let name_file = directory.map(NameFile::new);
         name_file.as_ref().map_or(Ok(()), |file| file.check(&plan.cluster)).map_err(StartError::new)?;
         // A node without the cluster's secret may be a worker that joins with a token.
@@ -151,11 +162,13 @@ impl Node {
                 plan.join.clone_from(&credentials.addresses);
             }
         }
+        // The background checks publish the problems that they find as alarms. They are spawned in the steps 4 and 5.
         let (alarm_sender, alarms) = watch::channel(Alarms::default());
         let alarm_checks = alarms::watch(directory.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
         let member_file = directory.map(MemberFile::new);
         // The members that this node knew before it restarted.
         let saved_members = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
+        // If no join list is given for this start, the one that an earlier start has saved is used (`is_recalled`).
         let startup_join_list = StartupJoinList::new(directory, JoinList { addresses: plan.join, voters: plan.voters });
         let JoinList { addresses: join, voters } = startup_join_list.list;
 
@@ -175,6 +188,7 @@ impl Node {
             transport: Transport::Tcp { listen, advertise, keyring: plan.keyring.clone(), insecure: plan.is_insecure },
             join: join.clone(),
             is_join_recalled: startup_join_list.is_recalled,
+            // A node that knew other nodes belongs to their cluster, even if its own log is lost.
             had_others: !saved_members.is_empty() || startup_join_list.is_damaged,
             known: saved_members.iter().map(|member| member.link).collect(),
             // Small files that the next start reads: the join list, and the cluster's name once it is bootstrapped.
@@ -219,8 +233,8 @@ impl Node {
             never_votes: plan.offer.never_votes,
         };
         let mut keys = plan.keyring.as_ref().map(|keyring| keyring.subscribe());
-        // The first tags say that the node is in no cluster yet. `publish_tags` updates them.
-        // `Part::Outside` is the role of a node that does not store the log.
+        // The *tags* are what this node tells others about itself through gossip. At first they say that it is in no
+        // cluster and stores no log (`Part::Outside`). `publish_tags` updates them.
         let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
         let mut join_addresses = node_runtime.join_addresses();
         // A slow name server delays this by two seconds at most. An error means that the node has stopped already.
@@ -237,6 +251,8 @@ impl Node {
         // Frees the UDP port just before gossip binds it.
         drop(reserved_udp_port);
         let (membership, events) = gossip::start(&identity, &gossip_settings, tags)?;
+
+        // Spawn the background tasks that need gossip. The first argument of `spawn` names each task.
         if let (Some(credentials), Some(keyring)) = (credentials, &plan.keyring) {
             let links =
                 resolved.addresses.iter().copied().chain(saved_members.iter().map(|member| member.link)).collect();
@@ -312,6 +328,7 @@ impl Node {
             alarms: alarm_sender.clone(),
             without_gossip: watch::Sender::new(WithoutGossip::new()),
         };
+        // The check publishes the nodes that gossip does not reach.
         let without_gossip = self_check.without_gossip.subscribe();
         service_thread.spawn("the check of the disk's speed and of the links", self_check.run());
         file_thread.spawn("the checks of the outputs", alarms::watch_files(files.clone(), alarm_sender));
@@ -340,6 +357,8 @@ impl Node {
                 async move { logs.read_view(asked.attempt, view, asked.offset, asked.wait).await }
             });
         }
+
+        // Collect the parts that the servers and the methods of `Node` use.
         let inside = Arc::new(NodeInternals {
             identity,
             client,

@@ -83,6 +83,9 @@ impl Remembered {
         if last == GENESIS && !genesis.voters.contains(&durable.node) {
             return Err(Unrecoverable::NoLog);
         }
+
+        // Begin with the state at the bootstrap (`found`), or with the snapshot if there is one. `covered` is the last
+        // entry that this state includes, and `conf` lists the voters at that point.
         let mut conf = ConfState { voters: genesis.voters.clone(), ..ConfState::default() };
         let mut state = State::default();
         state.found(&genesis.voters, genesis.target);
@@ -92,7 +95,10 @@ impl Remembered {
             state = images::restored(chunks).map_err(|why| Unrecoverable::Unreadable(unreadable(why)))?;
             (covered, conf) = (meta.last, meta.conf.clone());
         }
+
+        // Apply the later entries, whether or not they are known to be committed.
         for entry in durable.entries.iter().filter(|entry| entry.id.index > covered.index) {
+            // The state lists its changes for the master and for watches. Neither runs here, so the list is discarded.
             let changes = &mut Vec::new();
             match &entry.payload {
                 Payload::Noop => state.begin_epoch(entry.time, changes),
@@ -109,6 +115,8 @@ impl Remembered {
                 }
             }
         }
+
+        // During a change of voters, `outgoing` has the old voters, which still count.
         let mut voters = [conf.voters, conf.outgoing].concat();
         voters.sort_unstable();
         voters.dedup();
@@ -157,7 +165,9 @@ impl Remembered {
     pub fn succeeded_by(&self, new: RecoveredIdentity, unix_ms: u64) -> Durable {
         assert!(new.cluster != self.cluster && new.node != self.node, "a successor has identities of its own");
         let last = LogId { epoch: self.epoch, ..self.last };
-        first_data(new, self.state.clone(), last, Numbering::new(unix_ms, unix_ms))
+        // Unlike a backup, this data has no time at which it was saved, so it counts as saved just now.
+        let saved_ms = unix_ms;
+        first_data(new, self.state.clone(), last, Numbering::new(saved_ms, unix_ms))
     }
 }
 
@@ -177,10 +187,15 @@ pub(super) fn first_data(new: RecoveredIdentity, mut state: State, old: LogId, n
     // The new cluster's revisions, task numbers and epochs continue above all that the old one can have used.
     state.succeed(new.node, |last| numbering.number_after(last));
     let last = LogId { epoch: numbering.epoch_after(old.epoch), index: old.index.next() };
+
+    // Make the disk look as if this node had bootstrapped the cluster alone, with its first proposal (`ballot`).
+    // `target` is the wanted number of voters.
     let voters = vec![new.node];
     let ballot = Ballot { round: 1, node: new.node };
     let target = state.roster().target;
     let genesis = Genesis { cluster: new.cluster, ballot, voters: voters.clone(), target };
+
+    // The log is empty and begins after `last` (its `base`). A snapshot at `last` holds the whole state.
     let conf = ConfState { voters, ..ConfState::default() };
     let meta = SnapMeta { last, time: state.time(), conf };
     let mut durable = Durable {

@@ -1,25 +1,35 @@
 //! Requests: a connection executes them in order, reads from the copy of the tree and writes through the log.
 //!
-//! This is the part of `Gateway` that works through the requests of one ZooKeeper client. `advance` repeats
-//! `do_next_work` until the connection has to wait. A write takes the connection through these phases:
+//! This is the part of `Gateway` that works through the requests of one ZooKeeper client. Begin with `advance`, which
+//! repeats `do_next_work` until the connection has to wait. That function and its helpers return true if they have made
+//! progress, and false if the connection has to wait. The error `HangUp` closes the connection, and may carry a line
+//! for the node's log.
+//!
+//! # Writes
+//!
+//! A write takes the connection through these phases:
 //!
 //! 1. `Ready`: `execute_next` sends the write to the cluster, in a *call*.
 //! 2. `Calling`: the connection waits until `on_outcome` brings the response.
 //! 3. `Settling`: the gateway's copy of the tree may have to catch up, because the watch events of a write must reach
 //!    the client before its reply. `reply_to_call` then sends the reply, and the connection is `Ready` again.
 //!
-//! A read is answered from the copy, but only with a *proof* that the copy has every write that was acknowledged before
-//! the read arrived. `self.freshness` tracks these proofs by *tickets*, which number the requests as they arrive.
+//! # Reads
+//!
+//! Suppose that another client's write was just acknowledged, and this node's copy of the tree still lacks it. A read
+//! must then wait. So each request gets a *ticket*, its number in the order of arrival, and `self.freshness` tracks up
+//! to which ticket the copy is *proven* to be new enough. For example, if a call that was sent after the read arrived
+//! returns revision 70, the read's ticket is proven as soon as the copy has reached revision 70.
 //!
 //! Consecutive requests of a connection go to the log as one *batch*. If a client sends a write, a read and another
 //! write, the read must see only the first write. So it is answered from a *read point*, a copy of the tree between the
 //! two writes, which this node's replica delivers.
 //!
-//! A client takes each reply as a sign that its session is alive. So `may_reply` holds replies back while the session's
-//! *lease*, the time for which the gateway knows that it is alive, does not allow them.
+//! # Replies
 //!
-//! In ZooKeeper's terms, an *xid* is the client's number for a request, and a *zxid* is a revision. The error `HangUp`
-//! closes the connection, and may carry a line for the node's log.
+//! A reply carries an *xid*, the client's number for the request, and a *zxid*, which is ZooKeeper's name for a
+//! revision. The client takes each reply as a sign that its session is alive. So `may_reply` holds replies back unless
+//! the session's *lease*, the time for which the gateway knows that the session is alive, allows them.
 
 use std::time::Duration;
 
@@ -53,7 +63,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// Records the response to the call of a connection. Its replies may have to wait for the copy of the tree.
+    /// Records the response to the call of a connection, which moves it from `Calling` to `Settling`. `answer` is
+    /// `None` if no response has come in time.
     pub(super) fn on_outcome(
         &mut self,
         connection: &mut GatewayConnection,
@@ -63,9 +74,11 @@ impl Gateway {
         let ConnectionPhase::Calling(call) = std::mem::replace(&mut connection.phase, ConnectionPhase::Ready) else {
             return Err(HangUp(None));
         };
+        // Find the revision at which the call took effect. `hello` is the client's request to open or resume a session.
         let (revision, outcome) = match (call, answer) {
-            (ClusterCall::Connect(hello, timeout, asked), Some(Answer::Connected(current))) => {
-                (current.since, ClusterCallOutcome::Connected(hello, SessionRenewals::new(timeout, asked), current))
+            (ClusterCall::Connect(hello, timeout, called_at), Some(Answer::Connected(recorded))) => {
+                let lease = SessionRenewals::new(timeout, called_at);
+                (recorded.since, ClusterCallOutcome::Connected(hello, lease, recorded))
             }
             (ClusterCall::Connect(hello, ..), Some(Answer::Refused(Refused::NoSession(_)))) => {
                 return Err(sessions::expired(connection, hello));
@@ -94,33 +107,40 @@ impl Gateway {
     /// Returns false if the connection has to wait.
     fn do_next_work(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let newest = self.znodes.tree.revision();
+
+        // Pings are answered ahead of the other requests.
         if connection.pings > 0 && connection.session.is_some() && connection.may_reply(self.now) {
             connection.pings -= 1;
             // The client takes the zxid of a reply to mean that it has all events up to that revision. That is not
-            // certain while requests or events wait.
+            // certain while a request is queued (`next`), or while a batch holds events back.
             let has_all_events = connection.next().is_none() && connection.batch.held_events().is_none();
             let revision = if has_all_events { newest } else { NO_NEW_ZXID };
             connection.reply(PING_XID, revision, &Ok(Reply::Empty));
             return Ok(true);
         }
+
         let has_progressed = match connection.phase {
+            // The client has not asked for a session yet, or the cluster has not responded yet.
             ConnectionPhase::Greeting | ConnectionPhase::Calling(_) => false,
             // The replica has not delivered the read points for the reads in the batch yet.
             ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
-            // A size of zero means that the connection has no watches, so no event can belong before the replies.
+            // The connection has no watches, as they take zero bytes. So no event can belong before the replies, and
+            // they need not wait for the copy.
             ConnectionPhase::Settling(revision, ClusterCallOutcome::Written) if self.watches.bytes_of(id) == 0 => {
                 self.reply_to_call(id, connection, revision)?
             }
+            // Otherwise the copy must first reach the call's revision, which produces the events.
             ConnectionPhase::Settling(revision, _) if revision > newest => self.wait_for_commit(id, connection)?,
             ConnectionPhase::Settling(revision, _) => self.reply_to_call(id, connection, revision)?,
             ConnectionPhase::Ready => self.execute_next(id, connection)?,
         };
+        // Progress ends the wait whose length `wait` limits.
         connection.waits_since.take_if(|_| has_progressed);
         Ok(has_progressed)
     }
 
-    /// Lets a connection wait for a commit that this node has not been told about. A node with watches is told about
-    /// each commit immediately.
+    /// Like `wait`, for a connection that needs a commit of which this node has not heard yet. The leader tells a node
+    /// with watches about each commit immediately, so only a node without watches has to ask.
     fn wait_for_commit(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         if connection.waits_since.is_none() && self.watches.is_empty() {
             // Ask for a query to the leader, whose response brings the commit index.
@@ -129,8 +149,9 @@ impl Gateway {
         self.wait(id, connection)
     }
 
-    /// Lets a connection wait for the copy of the tree, and returns false. The wait is bounded, because a client whose
-    /// pings are answered never tries another node.
+    /// Adds a connection to `self.waiting`, whose members advance again when the copy of the tree or a proof has made
+    /// progress. Returns false. After a session timeout of waiting, the connection is closed, because a client whose
+    /// pings are answered would never try another node.
     fn wait(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let waited = self.now.since(*connection.waits_since.get_or_insert(self.now));
         if connection.session.as_ref().is_some_and(|session| waited >= session.lease.timeout()) {
@@ -156,8 +177,8 @@ impl Gateway {
         };
         // No reply of a batch is left, so the call is complete.
         match outcome {
-            ClusterCallOutcome::Connected(hello, lease, current) => {
-                self.on_connected((id, connection), hello, lease, current)?
+            ClusterCallOutcome::Connected(hello, lease, recorded) => {
+                self.on_connected((id, connection), hello, lease, recorded)?
             }
             ClusterCallOutcome::Written => connection.batch = RequestBatch::default(),
             ClusterCallOutcome::Closed(xid) => {
@@ -202,24 +223,25 @@ impl Gateway {
         &mut self,
         id: ConnectionId,
         connection: &mut GatewayConnection,
-        current: state::Connection,
+        recorded: state::Connection,
     ) -> bool {
         // The size limit for the first write: a whole command of the log, less the space for the caller's identities.
         let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_RESERVE;
         // Read points save time but cost memory. They are used only while memory is plentiful, so that they never cause
         // a connection to be closed.
         let read_points = if self.bytes < self.config.max_bytes / 4 { READ_POINTS_MAX } else { 0 };
-        let (from, room) = ((&connection.caller, current.session), BatchLimits { first_write, read_points });
-        let Some((batch, transactions)) = RequestBatch::gather(&mut connection.requests, from, room) else {
+        let (sender, limits) = ((&connection.caller, recorded.session), BatchLimits { first_write, read_points });
+        let Some((batch, transactions)) = RequestBatch::gather(&mut connection.requests, sender, limits) else {
             return false;
         };
         if batch.lacks_read_points() {
-            // The reads in the batch may set watches, so the gateway needs each change of the tree immediately.
+            // The reads in the batch may set watches. So the gateway acts for a while as if it had watches, and gets
+            // each change of the tree immediately.
             self.watched_until = self.now + WATCH_AGAIN;
         }
         (connection.batch, connection.phase) = (batch, ConnectionPhase::Calling(ClusterCall::Write));
         let batch =
-            TreeBatch { caller: connection.caller.clone(), connection: Some(current), date: self.date, transactions };
+            TreeBatch { caller: connection.caller.clone(), connection: Some(recorded), date: self.date, transactions };
         self.call_for(id, TreeOperation::Change(batch), call_timeout(connection));
         true
     }
@@ -233,28 +255,28 @@ impl Gateway {
         else {
             return Ok(false);
         };
-        let (current, accepts_old_data) = (session.current, session.accepts_old_data);
+        let (recorded, accepts_old_data) = (session.current, session.accepts_old_data);
         if self.lacks_login(connection, op) {
             connection.reply(xid, NO_NEW_ZXID, &Err(Code::NEEDS_SASL));
             return Err(Code::NEEDS_SASL.into());
         }
 
-        // `current` is the connection as the cluster knows it. A read-only client has none, and none of its requests go
-        // to the log.
-        if let Some(current) = current {
+        // `recorded` is the cluster's record of this connection, which each call names. A read-only client has none,
+        // and none of its requests go to the log.
+        if let Some(recorded) = recorded {
             if op == op::CLOSE_SESSION {
                 self.watches.forget(id);
                 connection.phase = ConnectionPhase::Calling(ClusterCall::Close(xid));
-                self.call_for(id, TreeOperation::Close(current), call_timeout(connection));
+                self.call_for(id, TreeOperation::Close(recorded), call_timeout(connection));
                 return Ok(false);
             }
             let needs_proof = op == op::SYNC || (reads_znodes(op) && !accepts_old_data);
             let lacks_proof = needs_proof && !self.freshness.has_proven(ticket);
             // The client has already seen a newer revision than the copy has, for example at another node.
             let is_behind = reads_znodes(op) && connection.zxid > self.znodes.tree.revision().0.cast_signed();
-            // A read that has to wait anyway joins the batch of the next write, and is answered at a read point (see
-            // `batch`).
-            if (Request::is_write(op) || lacks_proof || is_behind) && self.call_with_batch(id, connection, current) {
+            // A write starts a batch. So does a read that has to wait, if a write is queued behind it: the read point
+            // in front of that write is new enough for it, so it needs no other proof.
+            if (Request::is_write(op) || lacks_proof || is_behind) && self.call_with_batch(id, connection, recorded) {
                 return Ok(false);
             }
             if lacks_proof {
@@ -279,7 +301,7 @@ impl Gateway {
                 Err(Code::MARSHALLING)
             }
             None => Err(Code::MARSHALLING),
-            Some(_) if current.is_none() && (Request::is_write(op) || op == op::SYNC) => Err(Code::NOT_READ_ONLY),
+            Some(_) if recorded.is_none() && (Request::is_write(op) || op == op::SYNC) => Err(Code::NOT_READ_ONLY),
             Some(request) => self.answer_here((id, connection), request),
         };
         connection.reply(
@@ -401,5 +423,5 @@ const MULTI_READ_MAX: usize = 64 * 1024 * 1024;
 /// need a long search, and a thousand such requests fit into one packet.
 const VISITS_MAX: usize = 1_000;
 
-/// The pause after such a read. It is tiny, because it only has to end the connection's work in the current step.
+/// The pause after such a read. It is tiny, because it only has to end the connection's work in the recorded step.
 const REST_AFTER_LONG_READ: Duration = Duration::from_micros(1);

@@ -1,41 +1,45 @@
-//! The driver of a handler: it polls the handler until it returns, a step halts it, or all its steps wait.
+//! The driver of a workflow's handler: the loop that polls the handler's future for one attempt.
 //!
-//! The driver has two jobs: it chooses which step proceeds next, and it ends the attempt when only waiting is left. It
-//! shares the *journal* with the steps, which holds what the attempt knows about them. `journal.open()` returns the
-//! table of the *open* steps, which have begun and not yet returned. A step *halts* the handler by storing in the
-//! journal the error that ends the attempt.
+//! An ordinary executor would not do, for two reasons.
 //!
-//! # Choosing the next step
+//! # Every attempt must take the same branches
 //!
-//! Suppose that a handler races a signal against a timer with `select!`, and the timer wins. A later attempt may find
-//! both outcomes stored, but must take the same branch. So a step does not begin or return until the driver allows it,
-//! and steps return in the order in which the cluster saw them end. A step's position in that order is its *end
-//! number*. The losers of each race are stored too, and a later attempt holds them back so that they lose again.
+//! Suppose that a handler races a signal against a timer with `select!`, and the timer wins. The signal arrives later.
+//! The next attempt then finds both outcomes stored, but the timer must win again. So a step does not begin or return
+//! until the driver allows it, and steps return in the order in which the cluster saw them end. A step's position in
+//! that order is its *end number*. The losers of each race are stored too, and a later attempt does not let them
+//! return. Such a step is *held*.
 //!
-//! The driver chooses only while the handler is *at rest*: its last poll has not woken it again, so it has finished
-//! reacting to the previous step.
+//! The driver lets a step proceed only while the handler is *at rest*: its last poll has not woken it again, so it has
+//! finished reacting to the previous step.
 //!
-//! # Ending the attempt
+//! # An attempt that only waits must end
 //!
-//! A *wait* is a step that only waits for the cluster, such as a sleep. Meanwhile it is *parked*, and the driver reads
-//! its record periodically. If all open steps wait, the attempt is suspended.
+//! Suppose that a handler sleeps for a day. Such a step, which only waits for the cluster, is called a *wait*. If all
+//! steps in progress are waits, the driver suspends the attempt, which frees the worker's slot.
 //!
-//! Now suppose that a handler joins a sleep of one day with an HTTP request outside of any step. Such a handler is
-//! *busy*, and a suspension would drop its request. The driver cannot look into a future, but a pending future keeps a
-//! clone of its waker. So each poll gets a new waker, and each clone of it that no step holds stands for other work.
+//! Now suppose that the handler joins that sleep with an HTTP request outside of any step. Such a handler is *busy*,
+//! and a suspension would drop its request. The driver cannot look into a future, but a pending future keeps a clone of
+//! its waker. So each poll gets a new waker, and each clone of it that no step holds stands for other work.
 //!
 //! # Reading order
 //!
-//! `drive` polls the handler directly until it reaches a step. From then on, each wake-up calls `poll_parked_steps` and
-//! `poll_handler`. If the handler is at rest, `poll_next_step` lets the next step proceed. If there is none,
-//! `poll_suspension` decides whether the attempt ends.
+//! The driver and the steps communicate through the attempt's *journal*. `journal.open()` is its table of the *open*
+//! steps, which have begun and not yet returned. `journal.halt(error)` *halts* the handler: the attempt will end with
+//! that error, whatever the handler returns.
+//!
+//! 1. `drive` polls the handler directly until it reaches a step, and cleans up after the handler has ended.
+//! 2. In between, each wake-up calls `poll_parked_steps`, which looks for waits that have ended, and `poll_handler`.
+//! 3. If the handler is at rest, `poll_next_step` lets the next step proceed.
+//! 4. If there is no such step, `poll_suspension` decides whether the attempt ends.
 //!
 //! # Invariants
 //!
 //! * Steps return one at a time, and only while the handler is at rest.
-//! * Active steps finish before a halt or a suspension, unless the attempt must stop.
-//! * A handler that awaits nothing but waits is suspended without a delay. One that is certainly busy is never
-//!   suspended, unless a step needs the next attempt for its retry: it continues, or its task pauses.
+//! * Steps whose code or request is running finish before a halt or a suspension, unless the attempt must stop.
+//! * A handler that awaits nothing but waits is suspended without a delay.
+//! * A handler that is certainly busy either finishes its other work in time, or its task pauses. It is suspended only
+//!   if one of its steps needs the next attempt for a retry.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -82,18 +86,22 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     if !returned.as_ref().is_err_and(TaskError::is_retryable) {
         decide_race(journal);
     }
-    // The error of a halt replaces whatever the handler has returned. `lost_race` is the error for a race that the next
-    // attempt may decide differently. It replaces a result, but not an error of the handler.
-    let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
-    let ending = journal.halted_by().or(lost_race).cloned().map_or(returned, Err);
 
-    let task_continues = |error: &TaskError| {
+    // Choose how the attempt ends. The error of a halt replaces whatever the handler has returned. `lost_race` is set
+    // if the handler has acted on a race whose order the cluster has not stored, so that the next attempt may decide it
+    // differently. That error replaces a result, but not an error of the handler.
+    let unrepeatable_race = journal.lost_race.get().filter(|_| returned.is_ok());
+    let ending = journal.halted_by().or(unrepeatable_race).cloned().map_or(returned, Err);
+
+    // If the task is done, or is suspended to wait or to restart, tell the cluster which waits the handler has dropped,
+    // so that they take no further signal.
+    let waits_or_restarts = |error: &TaskError| {
         matches!(error.suspension(), Some(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)))
     };
-    if ending.as_ref().err().is_none_or(task_continues) {
-        // Tell the cluster which waits the handler has dropped, so that they take no further signal.
+    if ending.as_ref().err().is_none_or(waits_or_restarts) {
         Box::pin(withdraw_waits(cx)).await;
     }
+
     // If this ending would drop a signal that the task has received, the task pauses instead.
     let pause = Box::pin(pause_before_end(cx, ending.as_ref())).await;
     let ending = pause.map_or(ending, Err);
@@ -110,7 +118,7 @@ struct WorkflowDriver<'a> {
     handler: BoxFuture<'a, Result<Bytes, TaskError>>,
     /// The number of consecutive polls in which the handler has woken itself, and so was not at rest.
     self_woken_polls: u32,
-    /// The timer for the periodic check of the open steps, and for the next read of parked steps.
+    /// The timer for the periodic work of `poll_parked_steps`.
     tick: WorkflowTimer,
     /// The read of the task's steps that is in flight.
     reading: Option<BoxFuture<'a, ()>>,
@@ -161,13 +169,13 @@ impl<'a> WorkflowDriver<'a> {
         .await
     }
 
-    /// Reads the task's steps once per `TICK` while a step is parked, and advances the read that is in flight. A read
-    /// wakes the parked steps that can continue.
+    /// Reads the task's steps from the cluster once per `TICK` while a step is *parked*, that is, waits for its stored
+    /// record to change. Also advances the read that is in flight, which wakes the parked steps that can continue.
     fn poll_parked_steps(&mut self, context: &mut Context<'_>) {
         while self.tick.as_mut().poll(context).is_ready() {
             self.tick.as_mut().reset(Instant::now() + TICK);
-            // Wake all steps. A step that is not polled afterwards is one that the handler keeps without awaiting it,
-            // as a buffered stream does, and it must not block the others.
+            // `call_roll` wakes all steps, to see which of them the handler then polls. The handler may keep a step
+            // without awaiting it, as a buffered stream does, and such a step must not block the others.
             self.cx.journal().open().call_roll();
             if self.cx.journal().open().has(StepPhase::Parked) {
                 self.begin_read(Duration::ZERO, |_| true);
@@ -225,9 +233,12 @@ impl<'a> WorkflowDriver<'a> {
             return Poll::Pending;
         }
 
-        // The variables `poll_waker` and `waker` hold two of the references. A handler that keeps waking itself counts
-        // as one further clone.
-        let other_work = self.other_work(&waker, Arc::strong_count(&poll_waker) - 2 + usize::from(is_woken));
+        // Count the clones of the waker that the handler has kept. The variables `poll_waker` and `waker` hold two of
+        // the references. A handler that keeps waking itself counts as one further clone.
+        let clones = Arc::strong_count(&poll_waker) - 2 + usize::from(is_woken);
+        let other_work = self.other_work(&waker, clones);
+
+        // Each of these returns `Pending` as long as the attempt continues.
         ready!(self.poll_next_step(other_work, context));
         let ending = ready!(self.poll_suspension(other_work, context));
         journal.halt(ending.clone());
@@ -250,17 +261,16 @@ impl<'a> WorkflowDriver<'a> {
     fn poll_next_step(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
         let journal = self.cx.journal();
         let next = journal.open().next();
-        // `next` is what the open steps can do next, and `end_number` is its position in the order of ends. Zero means
-        // that there is no order to keep.
+
+        // Find the position of the next event in the stored order.
         let end_number = match next {
             NextStepEvent::Nothing => return Poll::Ready(()),
             // A step can return its outcome to the handler.
             NextStepEvent::Return(_, end_number) => end_number,
-            // Steps without an outcome can begin, or only the held-back loser of a stored race is left. Both come after
-            // all stored steps.
-            NextStepEvent::Begin | NextStepEvent::Held(_) => u32::MAX,
+            // Steps without an outcome can begin, or only the loser of a stored race is left.
+            NextStepEvent::Begin | NextStepEvent::Held(_) => AFTER_STORED_STEPS,
             // The step that goes first still has work to do.
-            NextStepEvent::Await(_) => 0,
+            NextStepEvent::Await(_) => UNORDERED,
             // Another step has ended before the one that could return, and only the cluster knows which.
             NextStepEvent::Read => {
                 if self.reading.is_none() {
@@ -272,8 +282,9 @@ impl<'a> WorkflowDriver<'a> {
             }
         };
 
-        // If a stored step has ended earlier and the busy handler has not reached it yet, give the handler time to do
-        // so.
+        // The handler is *behind* if it has not reached a stored step that must return before this event. Suppose that
+        // one branch makes an HTTP request before its step `a`, and another branch has already reached `b`, which ended
+        // after `a`. Then `b` is delayed for up to `CATCH_UP`, so that the first branch can reach `a`.
         let is_handler_behind = || journal.open().lacks_end_before(end_number);
         let has_active = journal.open().has_active();
         // A handler that awaits only the loser of a stored race (`Held`) contradicts that race, which pauses the task.
@@ -282,16 +293,18 @@ impl<'a> WorkflowDriver<'a> {
         let may_catch_up = other_work == OtherWork::Certain || may_avert_pause;
         if may_catch_up && !has_active && is_handler_behind() {
             ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
-        } else if end_number > 0 {
-            // A timer that has elapsed stays, so that the attempt does not wait for a removed step again.
+        } else if end_number != UNORDERED {
+            // No delay is needed, so cancel a running timer. An elapsed timer stays: the missing step may have been
+            // removed from the code, and the attempt must not wait for it again before each later step.
             self.catching_up.take_if(|timer| !timer.is_elapsed());
         }
 
         // Handle the effects of races, and then let the step proceed. A `ticket` identifies an open step.
         match next {
             NextStepEvent::Held(ticket) => {
-                // The handler has not reached the stored winner in time. That does not prove that its code has changed,
-                // because it may just be slow. So the held step may begin, and is held again once it has an outcome.
+                // Only the loser of a stored race can proceed. If the handler is busy and has not reached the winner,
+                // it may just be slow, so the loser may begin, and is held again once it has an outcome. Otherwise the
+                // code contradicts the stored race, and the task pauses.
                 let has_begun = may_avert_pause && is_handler_behind() && journal.open().begin_held(ticket);
                 if !has_begun {
                     let contradiction = journal.open().contradiction_of(ticket);
@@ -316,12 +329,13 @@ impl<'a> WorkflowDriver<'a> {
 
     /// Returns the error that suspends or pauses an attempt whose steps all wait.
     fn poll_suspension(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<TaskError> {
-        // `awaited` has the names of the waiting steps, or none while another step is active. A *deferred* step waits
-        // for its retry, and can continue only in the next attempt.
+        // `awaited` has the names of the waiting steps, or none while another step is active. `changes` counts how
+        // often a step has begun or returned. A *deferred* step waits for its retry, which only the next attempt runs.
         let (awaited, changes, is_deferred) = {
             let open = self.cx.journal().open();
             (if open.has_active() { Vec::new() } else { open.awaited() }, open.changes(), open.has(StepPhase::Deferred))
         };
+        // Any progress of the steps ends a standstill.
         self.standstill.take_if(|standstill| awaited.is_empty() || standstill.changes != changes);
         let Some(first) = awaited.first() else { return Poll::Pending };
 
@@ -374,6 +388,12 @@ impl Wake for PollWaker {
         self.task.wake_by_ref();
     }
 }
+
+/// The end number of an event that has no position in the stored order. `NextStepEvent::Return` uses it, too.
+const UNORDERED: u32 = 0;
+
+/// The end number of an event that comes after all stored steps.
+const AFTER_STORED_STEPS: u32 = u32::MAX;
 
 /// The longest time for which possible work outside of steps delays a suspension.
 const SUSPENSION_DELAY: Duration = Duration::from_secs(1);

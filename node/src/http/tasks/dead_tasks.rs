@@ -1,7 +1,11 @@
 //! `POST /v1/tasks:replay` and `POST /v1/tasks:drop`: submits dead tasks again, or removes their records.
 //!
 //! A request either names its tasks or gives conditions, and `select_tasks` handles both. A search returns a limited
-//! number of tasks, so the client repeats the request from the position `next` in the response.
+//! number of tasks, so the client repeats the request.
+//!
+//! For example, a first request replays t1 to t100 as t901 to t1000. Its response has `next: t100` and `before: t901`,
+//! and the client sends these as `after` and `before` in its second request. Without the upper bound, a replay that
+//! fails quickly would itself be found and replayed, perhaps endlessly.
 
 use std::time::Duration;
 
@@ -54,6 +58,8 @@ async fn replay(
     // A preview only reports what a replay would repeat and keep.
     if is_preview {
         let preview = state.answer(replays::preview(&client, &dead, &settings)).await?;
+        // Convert the preview to the types of the response. It lists the steps that would run again, each with the dead
+        // tasks that have it, and the undo tasks without a result, each with the task and the step that it undoes.
         let repeated_steps = preview.repeated.into_iter().map(|((name, is_in_child), tasks)| {
             let mut step = RepeatedStep::new(name, &tasks);
             step.is_in_child = is_in_child;
@@ -90,6 +96,7 @@ async fn replay(
         match results[&task] {
             result @ (Replayed::Submitted(submitted) | Replayed::Without(submitted, _)) => {
                 let Submitted { task: replay, fresh } = submitted;
+                // `fresh` is false if the replay existed before this request.
                 new_tasks.extend(fresh.then_some(replay));
                 answer.tasks.push(ReplayedTask {
                     id,
@@ -103,6 +110,7 @@ async fn replay(
             Replayed::Child(parent) => answer.left_out.push(LeftOutTask { is_child: true, ..left_out(parent) }),
             Replayed::Rival(rival) => answer.left_out.push(LeftOutTask { is_rival: true, ..left_out(rival) }),
             Replayed::Closing => answer.left_out.push(LeftOutTask { is_closing: true, ..left_out(task) }),
+            // `Replayed` is non-exhaustive.
             _ => answer.left_out.push(left_out(task)),
         }
     }
@@ -204,16 +212,17 @@ async fn select_tasks(
     Ok(SelectedTasks { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
 }
 
-/// Returns true if the client may submit tasks of this task's type, but may not use its limits, its hook, or the
-/// schedule or the job whose hook it is.
+/// Returns true if a search must skip this task, because its definition has a name that the client's token does not
+/// allow: a limit, the task type of its failure hook, or, if the task is itself a hook, its schedule or its job.
 fn uses_forbidden_names(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> bool {
     // The permissions are tested with a dummy submission that has only the type, the limits and the hook.
     let mut parts = TaskDefinition::from(TaskSpec::new(&spec.kind, ""));
     (parts.plan.limits, parts.options.on_failure) = (plan.limits.clone(), options.on_failure.clone());
+    // `hook_for` is set if the task is a hook. `covers` compares a name with the token's prefix.
     let mut owners = options.hook_for.iter().flat_map(|notice| notice.schedule.iter().chain(&notice.job));
     let may_use_names =
         owners.all(|name| admission::covers(name)) && admission::allow_write(&Operation::submit(vec![parts])).is_ok();
-    // A client that may not use the task type at all is not skipped here, so its replay is refused.
+    // If the client may not use the task type at all, the task is not skipped, so that the client gets a refusal.
     !may_use_names && admission::allow_running(&spec.kind).is_ok()
 }
 

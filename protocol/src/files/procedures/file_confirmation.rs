@@ -11,7 +11,8 @@
 //! response. It makes these requests in order:
 //!
 //! * `Find` looks for the files on this disk.
-//! * `FindInStore` looks for the remaining files in the output store, which is *the store* in this file.
+//! * `FindInStore` looks for the remaining files in the output store, the shared directory or bucket. This file calls
+//!   it *the store*.
 //! * `Change` moves confirmed files out of the directory `Spare`, whose files may be evicted, and deletes erased files.
 //! * `Sync` makes the confirmed files durable, if the caller is leaving.
 //!
@@ -37,7 +38,8 @@ use crate::files::{
 };
 use crate::mutants::{self, Bug};
 
-/// Returns the reason why this node does not take a file, if there is one.
+/// Returns the reason why this node does not take a file, if there is one. `knowledge` is this process's state about
+/// files, and `environment` has the facts about its node.
 pub(in crate::files) fn admit(
     knowledge: &Knowledge,
     environment: &dyn Environment,
@@ -47,6 +49,7 @@ pub(in crate::files) fn admit(
     let limit = match file.id.kind {
         FileKind::Log => LOG_MAX,
         FileKind::Upload => u64::MAX,
+        // A large output is taken only if its node is leaving, or if it will move on to the store.
         _ if intent == Intent::Leave || belongs_in_store(environment, file.id) => u64::MAX,
         _ => COPY_MAX,
     };
@@ -88,18 +91,23 @@ impl Procedure for FileConfirmation {
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match response {
             Response::Files(mut found) => {
+                // A file with another length is not a copy of the caller's file.
                 found.retain(|local| self.files.iter().any(|file| file.id == local.id && file.bytes == local.bytes));
                 // A cached upload may be evicted, so it does not count as a copy. Otherwise a client could skip sending
                 // the file.
                 found.retain(|local| self.intent != Intent::Look || !is_cached_upload(local, cx));
                 self.on_disk = found;
-                // The store is searched only for files that are not on this disk. A file stays on the disk until
-                // another voter has seen it in the store, so this node never confirms an object that it has put there
-                // itself (O4).
+
+                // Search the store only for the files that are not on this disk. This also ensures that a file counts
+                // as stored only when a second voter has seen it there (O4): the node that uploads a file keeps it on
+                // its disk until then, so it never finds its own upload in this search. Logs are never in the store.
                 let has_store = cx.environment.store() != StoreStatus::Absent;
                 let mut files = self.files.clone();
                 files.retain(|file| has_store && !file.id.is_log() && self.usable_copy(*file, cx).is_none());
-                Next::Ask(Request::FindInStore { files, in_any_cluster: self.intent == Intent::Look })
+                // Another cluster's object in the same store can be read, but that cluster may delete it. So it counts
+                // only for a caller that does not rely on the copy.
+                let in_any_cluster = self.intent == Intent::Look;
+                Next::Ask(Request::FindInStore { files, in_any_cluster })
             }
             // This node may have begun to leave meanwhile. Its last hand-over might then miss the files.
             Response::InStore { .. } if self.intent != Intent::Look && cx.is_leaving() => Next::fail(LEAVING),

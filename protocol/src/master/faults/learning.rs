@@ -9,7 +9,8 @@
 //!
 //! * `learn` and `learn_timeout` record how an attempt has ended at its *site*: its worker, with the GPUs that it used.
 //! * `review_faults` runs periodically. It drops old faults, and finds the places that are due for a probe.
-//! * `survey_faults` then looks up the sites at which the works with faults are running.
+//! * `survey_faults` then looks up the sites at which the works with faults are running, so that a placement can
+//!   compare a free worker with these sites.
 //! * `end_blamed_earmarks` frees resources that are reserved for a task at a worker that it must avoid.
 //!
 //! The flag `has_faults_to_note` makes the master check later whether the log must record that a worker has begun or
@@ -57,8 +58,9 @@ impl Master {
     /// Forgets the faults that no longer matter, and schedules a survey for the remaining ones.
     pub(in crate::master) fn review_faults(&mut self, now: ClusterTime) {
         self.has_faults_to_note |= !self.faults.is_empty();
-        self.faults.by_work.retain_mut(|(_, faults)| {
-            faults.places.retain(|_, fault| {
+        self.faults.by_work.retain_mut(|(_, work)| {
+            // Drop the faults of this work that have lapsed, and that no unfinished task refers to.
+            work.places.retain(|_, fault| {
                 // `retries` has the tasks that have failed here and may run again. Drop the finished ones from the
                 // front. It only matters whether any unfinished task is left.
                 while fault.retries.first().is_some_and(|&task| self.live_tasks.item(task).is_none()) {
@@ -69,10 +71,14 @@ impl Master {
                 !fault.retries.is_empty() || now < fault.lapses_at() + FAULT_TIMEOUT
             });
             // `unproven` has the places with a failure since the last success of the work. Forget the dropped ones.
-            faults.unproven.retain(|place| faults.places.contains_key(place));
-            let due = faults.places.iter().filter(|(_, fault)| fault.is_failing(now) && fault.probe_at <= now);
-            faults.to_probe = due.map(|(place, _)| place.worker).collect();
-            !faults.places.is_empty()
+            work.unproven.retain(|place| work.places.contains_key(place));
+
+            // List the failing workers that are due for a probe.
+            let due = work.places.iter().filter(|(_, fault)| fault.is_failing(now) && fault.probe_at <= now);
+            work.to_probe = due.map(|(place, _)| place.worker).collect();
+
+            // Keep the work only while it has a fault.
+            !work.places.is_empty()
         });
         self.faults.needs_survey = !self.faults.is_empty();
     }
@@ -83,12 +89,13 @@ impl Master {
         if !std::mem::take(&mut self.faults.needs_survey) {
             return;
         }
-        self.faults.by_work.iter_mut().for_each(|(_, faults)| faults.running.clear());
+        self.faults.by_work.iter_mut().for_each(|(_, work)| work.running.clear());
         for (&worker, state) in self.workers.iter() {
-            // The ledger lists the attempts of the worker.
-            for holding in state.ledger.iter() {
-                if let Some(faults) = self.faults.find_mut(|| key_of(&holding.requirements)) {
-                    faults.running.insert(Site { worker, gpus: holding.gpus }, holding.task);
+            // The ledger lists the attempts of the worker. `key_of` tells to which work an attempt belongs, and only a
+            // work with faults is found.
+            for attempt in state.ledger.iter() {
+                if let Some(work) = self.faults.find_mut(|| key_of(&attempt.requirements)) {
+                    work.running.insert(Site { worker, gpus: attempt.gpus }, attempt.task);
                 }
             }
         }
@@ -103,8 +110,9 @@ impl Master {
         }
         self.workers.refresh(now);
         let mut candidates = Candidates::new(self.cluster_view(now));
-        // `collected` has the tasks whose reserved resources are all free, each with its worker. `blame` is the rule
-        // that keeps a task away from the places at which its work fails.
+        // `collected` has the tasks whose reserved resources are all free, each with its worker. Each task is checked
+        // as in a placement: `blame` is the rule that keeps a task away from the places at which its work fails, and
+        // `may_collect` is false if that rule bars the worker, or all its free GPUs.
         let blamed = self.workers.collected().filter(|&(node, task)| {
             let PlacementRequest { blame, .. } = PlacementRequest::collecting(task.id, &task.requirements, &candidates);
             !blame.may_collect(candidates.examine(node))

@@ -1,19 +1,21 @@
 //! Plans of tasks: the time at which a task may start, its deadline, and the tasks that it waits for.
 //!
-//! A task is **held back** while it waits for its start time or for other tasks. It is then pending, but in none of the
-//! queues from which the master takes tasks. The command `Expire` releases it, and also ends the tasks whose deadline
-//! has passed. So the master does not need to know about plans.
+//! Suppose that t2 is submitted to run after t1, and not before noon. Then t1 is a *need* of t2, and t2 is a *follower*
+//! of t1. The plan of t2 is carried out in these steps:
 //!
-//! If t2 must run after t1, then t2 is a *follower* of t1, and t1 is a *need* of t2. When t1 finishes, `Expire` *tells*
-//! its followers, a limited number at a time.
+//! 1. `check_plans` validates the plan, and `plan` stores it. t2 is **held back**: it is pending, but in none of the
+//!    queues from which the master takes tasks.
+//! 2. t1 finishes. It may have very many followers, so `on_end` only notes that they have to be *told*.
+//! 3. The master's command `Expire` calls `follow_plans`, which does a limited amount of work. It tells t2, which means
+//!    that it removes t1 from t2's needs, or lets t2 fail if t1 has no result.
+//! 4. At noon, another `Expire` releases t2 into a queue. That command also ends the tasks whose deadline has passed.
+//!
+//! So the master does not need to know about plans. `Plans` holds the tables, and the methods of `Tasks` in the second
+//! half of the file take the steps above.
 //!
 //! Start times and deadlines are either cluster times or wall-clock dates. The plans store how far the date is ahead of
 //! cluster time, so they know the date at every command. That offset comes from the module `calendar`, which tracks the
 //! leader's wall clock, or in cluster version 3 from the command `SetDate`.
-//!
-//! Two further terms appear below. The *digest* is the hash by which replicas compare their states; every change of a
-//! plan adds its `fingerprint` to that hash or removes it. In the indexes of pairs, `others(index, task)` returns the
-//! second tasks of all pairs that begin with `task`.
 //!
 //! # Invariants
 //!
@@ -21,7 +23,8 @@
 //! * A task waits only for older tasks, so there are no cycles.
 //! * The record of a task remains until all its followers have been told of its end, however it has ended. Only an
 //!   operator can remove it earlier, and only if the task is dead. So a missing record means that there is no result.
-//!   `pins` keeps the record for longer.
+//!   From cluster version 8 on, a follower also *pins* the record, which keeps it so that the follower can read the
+//!   result (see `pins`).
 
 pub(in crate::tasks) mod pins;
 
@@ -102,15 +105,16 @@ pub(in crate::tasks) struct Plans {
     /// Tasks that wait only for their start.
     starts: OrdSet<(Moment, TaskId)>,
     deadlines: OrdSet<(Moment, TaskId)>,
-    /// Pairs of a task and a task that it waits for.
+    /// Pairs of a task and a task that it waits for. The function `others(pairs, task)` looks up a task in such a set,
+    /// and returns the second task of each pair that begins with it.
     needs: OrdSet<(TaskId, TaskId)>,
     /// The same pairs, with the other task first.
     followers: OrdSet<(TaskId, TaskId)>,
-    /// Finished tasks with followers that have not been told.
+    /// Finished tasks whose end has not been passed on to all their followers yet.
     ended: OrdSet<TaskId>,
     /// The time in milliseconds by which the date is ahead of cluster time, if a node has reported the date.
     ahead_ms: Option<u64>,
-    /// The sum of the fingerprints of the date, the conditions and the needs.
+    /// The sum of the hashes (`fingerprint`) of the date, the conditions and the needs, by which replicas compare them.
     digest: Sum,
 }
 
@@ -360,6 +364,7 @@ impl Tasks {
                 if task == TaskId(0) || task > self.records.last_id() {
                     return invalid(format!("no task can wait for {task}, because {task} does not exist"));
                 }
+                // A task's stage, such as done or failed, is known as long as it has a record or is archived.
                 if !plan.any_end && self.known_stage(task).is_none() {
                     let why = "is no longer stored, so it is unknown if it was successful";
                     return invalid(format!("{task} {why}; wait for any end of it instead"));
@@ -371,6 +376,7 @@ impl Tasks {
 
     /// Returns the size that the plans of new tasks count for, in bytes.
     pub(in crate::tasks) fn plans_weight(&self, specs: &[TaskSpec], plans: &BTreeMap<u32, TaskPlan>) -> u64 {
+        // From cluster version 8 on, each dependency also has a pin, which counts as much as the dependency itself.
         let pin_bytes = if self.version >= Version::V8 { NEED_BYTES } else { 0 };
         self.fresh_plans(specs, plans).map(|plan| plan.weight() + pin_bytes * plan.after.len() as u64).sum()
     }
@@ -413,6 +419,7 @@ impl Tasks {
             stage == Some(TaskStage::Pending) && !self.queues.returned().contains(&id) && !self.workflows.is_asleep(id);
         let is_unfinished = stage.is_some_and(|stage| !stage.is_final());
         let waits = conditions.start.is_some() || !after.is_empty();
+        // An image has the plans before the permits and the marks of a restore, so none of them may know this task yet.
         let is_held_already =
             self.plans.conditions.contains_key(&id) || self.permits.knows(id) || self.in_doubt.is_held(id);
         let has_valid_dependencies = after.len() <= MAX_AFTER && after.iter().all(|task| *task < id);
@@ -424,8 +431,10 @@ impl Tasks {
     }
 
     /// Restores the date from a snapshot image: the milliseconds by which it is ahead of the cluster's clock.
+    /// Returns false if the image has had a date before.
     pub(crate) fn restore_date(&mut self, ahead_ms: u64) -> bool {
         let is_first = self.plans.ahead_ms.is_none();
+        // At cluster time zero, the date equals the offset.
         self.plans.set_date(UnixTime(ahead_ms), ClusterTime(0));
         is_first
     }
@@ -458,6 +467,7 @@ impl Tasks {
             if self.plans.has_removed_many(needs_before) {
                 break;
             }
+            // Deadlines come first, so that an overdue task fails (`give_up`) instead of being released.
             if let Some(id) = self.plans.due(&self.plans.deadlines, now) {
                 self.give_up(id, "its deadline has passed".into(), step);
             } else if let Some(&ended) = self.plans.ended.get_min() {
@@ -481,7 +491,8 @@ impl Tasks {
         self.settle(id);
     }
 
-    /// Tells one follower of a finished task about its end.
+    /// Passes the end of a task on to one of its followers. The follower fails if it needs a result and there is none.
+    /// Otherwise it is released, or keeps waiting for its other needs or for its start time.
     fn tell_follower(&mut self, ended: TaskId, step: &mut Step<'_>) {
         let follower =
             others(&self.plans.followers, ended).next().expect("it has followers as long as it is in the set");

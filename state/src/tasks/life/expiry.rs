@@ -8,9 +8,8 @@
 //! When memory is short, two classes of records are **evicted** before they expire: first the records whose outcome a
 //! client has acknowledged, and then the retained records. Done and cancelled tasks may move to the `archive` instead.
 //!
-//! `expire_one` handles the end of a retention period, and `evict_early` evicts. A *follower* of a task is a task that
-//! depends on it. A *team* consists of the task types that begin with a prefix that has a quota of its own. The
-//! parameter `others` is always the size of all data but tasks, in bytes.
+//! `expire_one` handles the end of a retention period. `evict_early` evicts the records that `next_to_evict` chooses.
+//! That choice is fair among *teams*: a team consists of the task types under a prefix that has a quota of its own.
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_PER_COMMAND, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
@@ -21,52 +20,57 @@ use crate::version::Version;
 use crate::{Options, TaskStage};
 
 impl Tasks {
-    /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
-    /// some followers have not been told yet that their task has finished. Telling them needs the record of that task.
-    /// `pressure` has the facts on which eviction depends.
+    /// Handles the record that expires first, if it expires at `time` or earlier. `pressure` tells how full the quota
+    /// is. Returns false if no record is due.
+    ///
+    /// It also returns false while the end of any task has not been passed on to all its *followers*, the tasks that
+    /// depend on it. Whether they may start is decided from that task's record, so no record is removed until then.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
         let first = self.queues.expiring().get_min();
         let Some(&(_, id)) = first.filter(|(end, _)| *end <= time && !self.plans.has_untold_followers()) else {
             return false;
         };
         // Most tasks are done and needed by nothing, and this check avoids unpacking their records.
+        // A done task is still needed if a dead task depended on it, because the replay of that task needs its outcome.
         let may_be_needed = self.stage(id) != Some(TaskStage::Done)
             || self.is_needed_by_dead_follower(id)
             || self.is_kept_for_undelivered_signals(id);
         if may_be_needed && self.may_retain_for_replay(&self.records[&id].record()) {
             self.retain_for_replay(id);
         } else {
-            // If this task is a replay, the followers of the task that it has replayed may still need its record, and
-            // `pin_replay` then keeps it. Otherwise the record is deleted, or moves to the archive.
+            // Suppose that t2 depends on the dead task t1, and this task is the replay of t1. If t2 still keeps t1's
+            // record from being removed, `pin_replay` makes it keep this record, too. In all other cases,
+            // `remove_expired` deletes the record or moves it to the archive.
             self.pin_replay(id);
             self.remove_expired(id, pressure);
         }
         true
     }
 
-    /// Returns the task whose record must be evicted next, if any.
+    /// Returns the task whose record must be evicted next, if any. `other_bytes` is the size of all data but tasks.
     ///
     /// Acknowledged results are evicted once half of the quota is in use, but the records of dead tasks only at three
     /// quarters. So a flood of results does not displace last night's failures.
-    pub fn next_to_evict(&self, quota: Quota, others: u64) -> Option<TaskId> {
+    pub fn next_to_evict(&self, quota: Quota, other_bytes: u64) -> Option<TaskId> {
         if self.version >= Version::V11 && !self.prefix_quotas.is_empty() {
-            return self.next_to_evict_by_team(quota, others);
+            return self.next_to_evict_by_team(quota, other_bytes);
         }
-        // Without teams, each class has a single queue. `next_acknowledged` checks the threshold of its class.
-        let retained = self.queues.first_retained().filter(|_| self.must_evict_dead(quota, others));
-        self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Eviction))
+        // Without teams, there is one queue of acknowledged results and one of retained records. `next_acknowledged`
+        // itself checks whether memory is short enough.
+        let retained = self.queues.first_retained().filter(|_| self.must_evict_dead(quota, other_bytes));
+        self.next_acknowledged(quota, other_bytes).or(retained).filter(|id| self.may_remove(*id, Removal::Eviction))
     }
 
     /// Does the work of `next_to_evict` in a cluster with teams, where `choose_by_team` picks the record within each of
     /// the two classes. An acknowledged result is not evicted if the archive is going to take it.
-    fn next_to_evict_by_team(&self, quota: Quota, others: u64) -> Option<TaskId> {
-        if self.bytes() + others > quota.0 / 2
+    fn next_to_evict_by_team(&self, quota: Quota, other_bytes: u64) -> Option<TaskId> {
+        if self.bytes() + other_bytes > quota.0 / 2
             && let Some(result) = self.choose_by_team(self.records.evictable_results_by_prefix())
             && !self.awaits_archive(result)
         {
             return Some(result);
         }
-        if self.must_evict_dead(quota, others) {
+        if self.must_evict_dead(quota, other_bytes) {
             return self.choose_by_team(self.records.evictable_dead_by_prefix());
         }
         None
@@ -74,8 +78,8 @@ impl Tasks {
 
     /// Returns true if all data, including the records that are retained for replay, exceeds three quarters of the
     /// quota.
-    fn must_evict_dead(&self, quota: Quota, others: u64) -> bool {
-        self.bytes() + self.retained_bytes() + others > quota.0 / 4 * 3
+    fn must_evict_dead(&self, quota: Quota, other_bytes: u64) -> bool {
+        self.bytes() + self.retained_bytes() + other_bytes > quota.0 / 4 * 3
     }
 
     /// Chooses one of these records for eviction, from the team whose records exceed half of its quota the most. So
@@ -96,15 +100,15 @@ impl Tasks {
     }
 
     /// Evicts a limited number of records, if memory is short.
-    pub fn evict_early(&mut self, quota: Quota, others: u64, now: ClusterTime) {
-        if self.next_to_evict(quota, others).is_none() {
+    pub fn evict_early(&mut self, quota: Quota, other_bytes: u64, now: ClusterTime) {
+        if self.next_to_evict(quota, other_bytes).is_none() {
             return;
         }
         // A little more than necessary is evicted. Otherwise, each further write would need another `Expire` command.
         let margin = quota.0 / 64;
         let mut step_bytes = 0;
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
-            let Some(id) = self.next_to_evict(quota, others + margin) else { break };
+            let Some(id) = self.next_to_evict(quota, other_bytes + margin) else { break };
             let record = self.remove(id, Removal::Eviction).expect("it was chosen because it may be removed");
             // The idempotency key stays for a while, so that a late duplicate creates no task.
             self.spend_key(&record, now);
@@ -145,9 +149,10 @@ impl Tasks {
     fn retain_for_replay(&mut self, id: TaskId) {
         // The flag postpones the record's expiry, so `requeue` also updates its position in the queue.
         self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
-        // The data that is attached to the task stops counting against the quota of its prefix, too.
+        // The task's steps, signals and other attachments stop counting against the quota of its prefix, too.
         self.forget_attachments(id);
         let record = self.records[&id].clone().into_record();
+        // `lineages` links tasks to their replays, and holds the aliases.
         self.lineages.add_alias(&record);
         if let Some(key) = &record.spec().once_key {
             self.records.free_key(key);

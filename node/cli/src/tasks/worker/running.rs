@@ -1,9 +1,15 @@
 //! The table of the attempts that `tenure worker exec` holds, by their fencing tokens.
 //!
-//! `tenure worker exec` is an external worker: it registers at a node, polls it for attempts, and runs a *program* for
-//! each. An attempt stays in this table from its arrival until its result is reported. The worker reads the table to
-//! report progress, to stop attempts, and to list them when it *moves*, that is, resumes its registration at another
-//! node after an outage.
+//! `tenure worker exec` is an external worker: it registers at a node, polls it for attempts, and runs a program for
+//! each. An attempt normally passes through three calls:
+//!
+//! 1. `add`, when it arrives from the node.
+//! 2. `note_exit`, when its program has ended. Its resources are then free, but its result is not reported yet.
+//! 3. `end`, which removes it from the table.
+//!
+//! Suppose that the node stops responding and the worker's lease expires. Each attempt has a *survival time*, for which
+//! it may keep running in such an outage, and `give_up` stops it when that time has passed. Meanwhile the worker tries
+//! to *move*, that is, to resume its registration at another node. `held` lists the attempts that it brings along.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -34,13 +40,14 @@ struct RunningAttemptTable {
 struct RunningAttempt {
     /// The signal that stops it.
     stop: CancellationToken,
-    /// The start of its time limit. `None` once its program has ended, because the result may wait for a long outage.
-    since: Option<Instant>,
+    /// The time of its arrival, from which its time limit counts. `None` once its program has ended, so that the time
+    /// for which the result waits during an outage does not count.
+    running_since: Option<Instant>,
     progress: Option<TaskProgress>,
     /// True while it waits for other tasks. It takes no slot meanwhile.
     is_waiting: bool,
-    /// The time for which it keeps running without a lease. `None` after it was stopped because the lease had expired.
-    survives: Option<Duration>,
+    /// The time for which it keeps running without a lease. `None` once `give_up` has stopped it.
+    survival_time: Option<Duration>,
     /// True if its task asks for resources, until its program has ended.
     has_resources: bool,
     gpu_ids: Vec<String>,
@@ -56,8 +63,19 @@ pub(super) enum Added {
     HasEnded,
 }
 
+impl RunningAttempt {
+    fn has_exited(&self) -> bool {
+        self.running_since.is_none()
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.survival_time.is_none()
+    }
+}
+
 impl RunningAttempts {
-    pub(super) fn add(&self, task: &PolledTask, survives: Duration) -> Added {
+    /// Adds an attempt that a poll has returned, unless the worker has received it before.
+    pub(super) fn add(&self, task: &PolledTask, survival_time: Duration) -> Added {
         let (fence, mut attempts) = (task.fence, self.attempts.lock());
         if attempts.running.contains_key(&fence) {
             return Added::Runs;
@@ -69,10 +87,10 @@ impl RunningAttempts {
         attempts.last_fence = attempts.last_fence.max(fence);
         let attempt = RunningAttempt {
             stop: stop.clone(),
-            since: Some(Instant::now()),
+            running_since: Some(Instant::now()),
             progress: None,
             is_waiting: false,
-            survives: Some(survives),
+            survival_time: Some(survival_time),
             has_resources: !task.resources.is_empty(),
             gpu_ids: task.gpu_ids.clone(),
         };
@@ -80,6 +98,7 @@ impl RunningAttempts {
         Added::New(stop)
     }
 
+    /// Removes an attempt. Its fencing token is remembered, so that the attempt does not run again if it arrives again.
     pub(super) fn end(&self, fence: u64) {
         let mut attempts = self.attempts.lock();
         attempts.running.remove(&fence);
@@ -90,7 +109,7 @@ impl RunningAttempts {
     /// Notes that the program of an attempt has ended, and only its result is left.
     pub(super) fn note_exit(&self, fence: u64) {
         if let Some(attempt) = self.attempts.lock().running.get_mut(&fence) {
-            (attempt.since, attempt.has_resources) = (None, false);
+            (attempt.running_since, attempt.has_resources) = (None, false);
         }
     }
 
@@ -99,10 +118,11 @@ impl RunningAttempts {
         self.attempts.lock().running.values().any(|attempt| attempt.has_resources)
     }
 
-    /// Returns true if the program of an attempt with a lower fencing token still has one of these GPUs.
+    /// Returns true if the program of an attempt that was granted before `fence` still has one of these GPUs. After an
+    /// outage, a node may assign GPUs again while the program of a stopped attempt is still exiting.
     pub(super) fn is_any_taken(&self, gpu_ids: &[String], fence: u64) -> bool {
         let attempts = self.attempts.lock();
-        let holders = || attempts.running.range(..fence).filter(|(_, attempt)| attempt.since.is_some());
+        let holders = || attempts.running.range(..fence).filter(|(_, attempt)| !attempt.has_exited());
         gpu_ids.iter().any(|id| holders().any(|(_, attempt)| attempt.gpu_ids.contains(id)))
     }
 
@@ -147,12 +167,12 @@ impl RunningAttempts {
         let attempts = self.attempts.lock();
         let held = |(&fence, attempt): (&u64, &RunningAttempt)| HeldAttempt {
             fence,
-            ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
+            ran_ms: attempt.running_since.map_or(0, |since| millis(since.elapsed())),
             gpu_ids: attempt.gpu_ids.clone(),
         };
         // An attempt that `give_up` has stopped is still listed while its program has resources. Otherwise the next
         // node would assign these resources to another attempt.
-        let listed = attempts.running.iter().filter(|(_, attempt)| attempt.survives.is_some() || attempt.has_resources);
+        let listed = attempts.running.iter().filter(|(_, attempt)| !attempt.is_given_up() || attempt.has_resources);
         (listed.map(held).collect(), attempts.last_fence)
     }
 
@@ -176,7 +196,7 @@ impl RunningAttempts {
     pub(super) fn give_up(&self, outage: Duration) -> bool {
         let mut has_stopped = false;
         for attempt in self.attempts.lock().running.values_mut() {
-            if attempt.survives.take_if(|survives| *survives <= outage).is_some() {
+            if attempt.survival_time.take_if(|time| *time <= outage).is_some() {
                 attempt.stop.cancel();
                 has_stopped = true;
             }
@@ -186,7 +206,7 @@ impl RunningAttempts {
 
     /// Returns the length of an outage at which the next attempt is given up, if one is left.
     pub(super) fn shortest_survival(&self) -> Option<Duration> {
-        self.attempts.lock().running.values().filter_map(|attempt| attempt.survives).min()
+        self.attempts.lock().running.values().filter_map(|attempt| attempt.survival_time).min()
     }
 
     pub(super) fn stop_all(&self) {

@@ -5,9 +5,9 @@
 //! the number 1 and `north` the number 2. Workers pass outcomes to a handler in this order, so every attempt sees
 //! parallel branches finish in the same way. The number is the field `end_order`, which is zero until it is assigned.
 //!
-//! The numbers also save reads. Each response has a `StepCursor`, with the greatest number and a hash of all numbered
-//! steps. A worker caches the steps, and sends the cursor with its next query. If the hash still matches, the response
-//! leaves out the steps that the worker has.
+//! The numbers also save reads. Suppose that a worker has cached the steps 1 to 5. It got a `StepCursor` with them,
+//! which holds the number 5 and a hash of these steps, and it sends that cursor with its next query. `query_new_steps`
+//! computes the hash of the steps 1 to 5 again. If it still matches, the response leaves them out.
 //!
 //! # Invariants
 //!
@@ -54,8 +54,8 @@ impl Tasks {
         if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
             let next = self.workflows.last_end(task).saturating_add(1);
             self.workflows.edit(task, name, |stored| stored.record.end_order = next);
-            // If the step is a wait that has just taken a signal, record that no code has seen that signal yet. If the
-            // handler never reaches the wait, the signal can then still be passed to another one.
+            // If the step is a wait for a signal, it has just taken one, but the handler has not seen it yet. Record
+            // that, so that the signal can still be passed to another wait if the handler never returns to this one.
             let is_suspended = false;
             self.note_unreceived(task, name, is_suspended);
         }
@@ -68,9 +68,10 @@ impl Tasks {
         let is_partial = known.last_end > 0 && recomputed == known;
         let is_new = |StoredStep { record, .. }: &StoredStep| {
             let was_read = (1..=known.last_end).contains(&record.end_order);
-            // A step also records its *losers*, the steps that it has beaten in a race such as `select!`. The hash does
-            // not cover them. `won_after` is the greatest end order of the task when they last changed, so it shows
-            // whether that may have happened after the worker's read.
+            // One part of a step can change after its end, and is not in the hash: the list of its *losers*, the steps
+            // that it has beaten in a race such as `select!`. `won_after` is the task's greatest end order at the last
+            // change of that list. If it is below the cursor's number, the change came before the worker's read.
+            // Otherwise the step is sent again.
             let may_have_new_losers = record.won_after >= known.last_end;
             !is_partial || !was_read || may_have_new_losers
         };
@@ -89,8 +90,10 @@ impl Tasks {
 }
 
 impl Workflows {
-    /// Returns the greatest end order that a step of the task has, or had before it was withdrawn.
+    /// Returns the greatest end order that was given to a step of the task. A wait that was withdrawn, and so has given
+    /// its signal back, keeps its former number in `withdrawn_end`, so that the number is not used twice.
     pub(super) fn last_end(&self, task: TaskId) -> u32 {
+        // All names sort after the empty one, so this visits all steps.
         self.steps_after(task, "").map(|it| it.record.end_order.max(it.record.withdrawn_end)).max().unwrap_or(0)
     }
 
