@@ -152,12 +152,16 @@ impl Files {
         local_result: ReadResult,
     ) -> ReadResult {
         let deadline = Instant::now() + READ_TIMEOUT;
+        // Without the list of voters, not all locations can be asked. An error then keeps the file from counting as
+        // lost.
         let voters = self.peers.known_voters().await;
         let local_result = if voters.is_some() {
             local_result
         } else {
             best_of(local_result, Err("the voters are not known yet".into()))
         };
+
+        // Each round starts a read at the next location, if one is left, and then waits for any result.
         let mut sources = self.sources(named, voters.unwrap_or_default()).into_iter();
         let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<ReadLocation, ReadResult>::new());
         loop {
@@ -168,16 +172,18 @@ impl Files {
                 pending.push(async move { (source, self.read_from(source, id, offset).await) });
             }
             let until = if next.is_some() { deadline.min(Instant::now() + SLOW_AFTER) } else { deadline };
-            // The last three arms mean that no further result has arrived. A slow node is noted, so that later reads
-            // try it last. The search ends only if no location is left.
             match (timeout_at(until, pending.next()).await, next) {
+                // A location has responded, with or without the part.
                 (Ok(Some((_, found))), _) if has_bytes(&found) => return found,
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
+                // The location that was just asked is slow. A slow node is noted, so that later reads try it last.
                 (_, Some(ReadLocation::Named(node) | ReadLocation::Voter(node))) => self.peers.note_failure(node),
                 (_, Some(ReadLocation::Store)) => {}
+                // All locations were asked, and either all have responded or the time is up.
                 (_, None) => break,
             }
         }
+
         // If the store works here and lacks the file, it does not matter that a voter cannot read the same store.
         if self.store.is_some() && self.store_fault().is_none() && answers.get(&ReadLocation::Store) == Some(&Ok(None))
         {
@@ -253,7 +259,8 @@ impl Files {
         part.map_err(|fault| StoredAnswer::store_outage(fault.as_str()))
     }
 
-    /// Returns the length and the hash that a file should have.
+    /// Returns the length and the hash that a file should have. They come from the machine if this node needs the
+    /// file, and otherwise from the task's record in the cluster.
     async fn expected_file(&self, id: FileId) -> Result<Option<FileRef>, String> {
         let known = self.machine().needed_file(id);
         if known.is_some() || id.kind == FileKind::Log {
@@ -265,9 +272,12 @@ impl Files {
 
     /// Counts the locations of each file. Each file is paired with the node that its task's result names.
     pub(crate) async fn copies(&self, files: &[(NodeId, FileRef)]) -> Vec<Copies> {
+        // The cluster version is not known to support copies of files, so each file is assumed to be at its writer.
         if !self.peers.exchanges_files().await {
             return vec![Copies::One; files.len()];
         }
+
+        // This node and the voters are asked about all files. Any other node is asked only about the files it wrote.
         let mut asked_for_all_files = self.peers.voters().await;
         asked_for_all_files.push(self.peers.me);
         let nodes =
@@ -276,6 +286,7 @@ impl Files {
             let asked = files.iter().filter(|(named, _)| *named == node || asked_for_all_files.contains(&node));
             self.locate_at(node, asked.map(|(_, file)| *file).collect())
         }));
+
         let mut copies = BTreeMap::<FileId, Copies>::new();
         for (id, held) in join_limited(CONCURRENT_NODES, lookups).await.into_iter().flatten() {
             let count = copies.entry(id).or_insert(Copies::Missing);

@@ -2,8 +2,8 @@
 //!
 //! The state machine for files runs several *procedures* concurrently, for example a *sweep*, which looks through the
 //! files on the disk, and a *hand-over*, which copies files to other nodes before this node leaves. If one procedure
-//! finds a file damaged, the others must not send it. So they all use one `Knowledge`, which each borrows for one step
-//! as a `StepContext`.
+//! finds a file damaged, the others must not send it. So they all use one `Knowledge`. While the state machine handles
+//! one input, which is a *step*, a procedure borrows that knowledge as a `StepContext`.
 //!
 //! Its main part is the *ledger*. It lists the *needed* files, which this node must keep, each with its partner: the
 //! other node, or the output store, that has a second copy. *The store* always means the output store here.
@@ -156,12 +156,13 @@ impl StepContext<'_> {
         if has_handed_over || self.is_leaving() { Intent::Leave } else { Intent::Pair }
     }
 
-    /// Returns true if the store works, and if this file belongs there.
+    /// Returns true if the store works and takes such a file. It takes all files except task logs.
     pub(super) fn belongs_in_store(&self, id: FileId) -> bool {
         belongs_in_store(self.environment, id)
     }
 
-    /// Records a voter's answer about a file: the voter has it on its own disk (`Here`), or sees it in the store.
+    /// Records a voter's answer about a file. If the voter has the file on its own disk (`Here`), it becomes the file's
+    /// partner. If it sees the file in the store, the store does.
     pub(super) fn note_location(&mut self, id: FileId, voter: PeerProcess, location: FileLocation, intent: Intent) {
         match location {
             FileLocation::No | FileLocation::Unknown => {}
@@ -170,8 +171,8 @@ impl StepContext<'_> {
         }
     }
 
-    /// Notes that a file is in the store. If this node holds a copy of another node's file, that copy is deleted. If it
-    /// holds the original, the next sweep makes it spare.
+    /// Makes the store the partner of a file. If this node holds a copy of another node's file, that copy is deleted.
+    /// If it holds the original, the next sweep makes it *spare*, so that it may be evicted when the disk is short.
     pub(super) fn note_stored(&mut self, id: FileId) {
         self.ledger.pair(id, Partner::Store, Intent::Pair);
         self.effects.push(Effect::DeleteCopy(id));
@@ -224,7 +225,7 @@ impl StepContext<'_> {
     }
 }
 
-/// Returns true if the store works, and if this file belongs there.
+/// Returns true if the store works and takes such a file. It takes all files except task logs.
 pub(super) fn belongs_in_store(environment: &dyn Environment, id: FileId) -> bool {
     !id.is_log() && environment.store() == StoreStatus::Working
 }

@@ -3,8 +3,9 @@
 //! A *placement* is one pass in which the master assigns ready tasks to workers. Millions of tasks may be ready while
 //! only a few slots are free, so the placement must find the next task without sorting or visiting all of them.
 //!
-//! Tasks that can be treated alike form a *task class*, which has a sorted queue. The placement adds these queues, and
-//! a heap holds the first task of each. Then it repeats these steps until the workers are full:
+//! So this is a k-way merge. Tasks that can be treated alike form a *task class*, which has a sorted queue. The
+//! placement adds these queues, and a heap holds the first task of each, its *head*. Then the placement repeats these
+//! steps until the workers are full:
 //!
 //! 1. [`PlacementOrder::next`] returns the best task.
 //! 2. The placement looks for a worker for it, with the *worker search* of its class. Several classes can share a
@@ -19,6 +20,8 @@
 //! the smallest *share*, the fraction of the cluster that their attempts hold, and then with the earliest *turn*, the
 //! sequence number of their last grant. So that low priorities do not starve, `oldest` occasionally chooses instead. It
 //! uses a second heap, in `Ages`.
+//!
+//! Read `PlacementOrder` first. `ReadyTasks` only gives the queues of new and of returned tasks one interface.
 //!
 //! The sort keys are tuples, and a smaller task id means an older task. A `QueuePosition` is
 //! `(Reverse(priority), task)`. A `TaskRank` is `(Reverse(priority), run time, task)`, where the run time is zero
@@ -61,6 +64,7 @@ pub(super) enum ReadyTasks<'a> {
 /// An iterator over ready tasks in their order.
 type Ranks<'a> = Box<dyn Iterator<Item = TaskRank> + 'a>;
 
+/// An iterator over ready tasks in their order, each with the time limit of its attempt, if it has one.
 type TimeLimits<'a> = Box<dyn Iterator<Item = (QueuePosition, Option<Duration>)> + 'a>;
 
 /// The ready tasks of several task classes, in the order in which they are placed.
@@ -78,7 +82,7 @@ pub(super) struct PlacementOrder<'a> {
     skipped: BTreeSet<usize>,
     /// True if a task has a submitter or a tenant.
     has_tenants: bool,
-    /// True if the tasks have different submitters or tenants.
+    /// True if the tasks have different submitters or tenants. Such tasks are *rivals*, and only then do shares matter.
     has_rivals: bool,
     /// True if the tasks have different submitters.
     has_rival_submitters: bool,
@@ -124,13 +128,20 @@ pub(super) struct NextTask<'a> {
 
 /// The ready tasks by age, regardless of their priority. There is one list for each task class and priority.
 struct Ages<'a> {
-    /// The next task of each list.
+    /// The next task of each list, with the index of that list in `lists`.
     heads: BinaryHeap<Reverse<(TaskId, usize)>>,
-    /// For each list: the number of its task class, its priority, and its tasks after the first one, which are read on
-    /// demand.
-    lists: Vec<(usize, i32, Option<Ranks<'a>>)>,
+    lists: Vec<AgeList<'a>>,
     /// The list of the last task. Its next task is read only if its search stays open.
     to_advance: Option<usize>,
+}
+
+/// The tasks of one task class that have the same priority, oldest first.
+struct AgeList<'a> {
+    /// The index of the class's queue in `PlacementOrder::queues`.
+    queue_index: usize,
+    priority: i32,
+    /// The tasks after the first one, which are read on demand.
+    rest: Option<Ranks<'a>>,
 }
 
 impl<'a> ReadyTasks<'a> {
@@ -182,7 +193,7 @@ impl<'a> ReadyTasks<'a> {
         Box::new(self.starting_at(priority, TaskId(0)).take_while(move |&(Reverse(own), ..)| own == priority))
     }
 
-    /// Returns the tasks from this place on, without visiting the earlier ones.
+    /// Returns the tasks from this position in the queue on, without visiting the earlier ones.
     fn starting_at(self, priority: i32, task: TaskId) -> Ranks<'a> {
         match self {
             Self::Fresh(queue, unplaceable) => Box::new(
@@ -263,8 +274,8 @@ impl<'a> PlacementOrder<'a> {
         // its age, no later task of its list is compared.
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
             ages.to_advance = None;
-        } else if let Some((number, _)) = self.to_advance {
-            let ClassQueue { tasks, rest, comparisons_left, .. } = &mut self.queues[number];
+        } else if let Some((queue_index, _)) = self.to_advance {
+            let ClassQueue { tasks, rest, comparisons_left, .. } = &mut self.queues[queue_index];
             // Continue the queue at the first task whose time limit is shorter. Each comparison uses up a part of the
             // queue's budget. Without such a task, the queue is dropped.
             let too_long = last.class.time_limit.unwrap_or(Duration::MAX);
@@ -304,8 +315,8 @@ impl<'a> PlacementOrder<'a> {
 
     /// Returns the task with the highest priority whose submitter and tenant have the smallest share.
     fn next_by_priority(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
-        while let Some(((priority, rank_in_heap, task), number)) = self.pop_head() {
-            let ClassQueue { class, search, .. } = self.queues[number];
+        while let Some(((priority, rank_in_heap, task), queue_index)) = self.pop_head() {
+            let ClassQueue { class, search, .. } = self.queues[queue_index];
             if self.closed[search] {
                 continue;
             }
@@ -319,10 +330,10 @@ impl<'a> PlacementOrder<'a> {
             let share_rank = [of_submitter, rank_at(ShareLevel::Tenant)];
             // Grants have raised the rank since this head was pushed, so another head may now be better.
             if share_rank > rank_in_heap {
-                self.heads.push(Reverse(((priority, share_rank, task), number)));
+                self.heads.push(Reverse(((priority, share_rank, task), queue_index)));
                 continue;
             }
-            self.to_advance = Some((number, share_rank));
+            self.to_advance = Some((queue_index, share_rank));
             // Leave the task out if `oldest` has already returned it.
             if !self.has_mixed_priorities() || self.returned.insert(task) {
                 return Some(NextTask { task, priority: priority.0, class, is_aged: false, search });
@@ -333,12 +344,12 @@ impl<'a> PlacementOrder<'a> {
 
     /// Puts the next task of the `to_advance` queue on the heap, and then pops the best task with its queue's index.
     fn pop_head(&mut self) -> Option<(QueueHead, usize)> {
-        if let Some((number, share_rank)) = self.to_advance.take()
-            && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[number]
+        if let Some((queue_index, share_rank)) = self.to_advance.take()
+            && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[queue_index]
             && !self.closed[*search]
             && let Some((priority, _, next)) = next_after_first(rest, || tasks.ranks())
         {
-            self.heads.push(Reverse(((priority, share_rank, next), number)));
+            self.heads.push(Reverse(((priority, share_rank, next), queue_index)));
         }
         self.heads.pop().map(|Reverse(head)| head)
     }
@@ -346,8 +357,8 @@ impl<'a> PlacementOrder<'a> {
     /// Returns the oldest task.
     fn oldest(&mut self) -> Option<NextTask<'a>> {
         let ages = self.ages.get_or_insert_with(|| Ages::of(&self.queues, &self.closed));
-        while let Some((task, number, priority)) = ages.pop(&self.queues, &self.closed) {
-            let ClassQueue { class, search, .. } = self.queues[number];
+        while let Some((task, queue_index, priority)) = ages.pop(&self.queues, &self.closed) {
+            let ClassQueue { class, search, .. } = self.queues[queue_index];
             if !self.closed[search] && self.returned.insert(task) {
                 return Some(NextTask { task, priority, class, is_aged: true, search });
             }
@@ -359,27 +370,27 @@ impl<'a> PlacementOrder<'a> {
 impl<'a> Ages<'a> {
     fn of(queues: &[ClassQueue<'a>], closed: &[bool]) -> Self {
         let (mut heads, mut lists) = (Vec::new(), Vec::new());
-        for (number, queue) in queues.iter().enumerate().filter(|(_, queue)| !closed[queue.search]) {
+        for (queue_index, queue) in queues.iter().enumerate().filter(|(_, queue)| !closed[queue.search]) {
             queue.tasks.visit_firsts(|(Reverse(priority), _, first)| {
                 heads.push(Reverse((first, lists.len())));
-                lists.push((number, priority, None));
+                lists.push(AgeList { queue_index, priority, rest: None });
             });
         }
         Self { heads: heads.into(), lists, to_advance: None }
     }
 
-    /// Returns the oldest task, the number of its task class, and its priority.
+    /// Returns the oldest task, the index of its queue, and its priority.
     fn pop(&mut self, queues: &[ClassQueue<'a>], closed: &[bool]) -> Option<(TaskId, usize, i32)> {
         if let Some(list) = self.to_advance.take()
-            && let (number, priority, rest) = &mut self.lists[list]
-            && !closed[queues[*number].search]
-            && let Some((.., next)) = next_after_first(rest, || queues[*number].tasks.with_priority(*priority))
+            && let AgeList { queue_index, priority, rest } = &mut self.lists[list]
+            && !closed[queues[*queue_index].search]
+            && let Some((.., next)) = next_after_first(rest, || queues[*queue_index].tasks.with_priority(*priority))
         {
             self.heads.push(Reverse((next, list)));
         }
         let Reverse((task, list)) = self.heads.pop()?;
         self.to_advance = Some(list);
-        Some((task, self.lists[list].0, self.lists[list].1))
+        Some((task, self.lists[list].queue_index, self.lists[list].priority))
     }
 }
 

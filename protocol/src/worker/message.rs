@@ -1,8 +1,14 @@
 //! Inputs of the worker, its orders to the executor, and its messages to the master.
 //!
+//! A master announces itself with `Here`, and the worker responds with `Hello`, which leads to a session. The worker
+//! keeps that session alive with `Renew`. If it has no session, the master says `Unknown`, and the worker sends `Hello`
+//! again. The master dispatches attempts, the worker gives each to the *executor*, which runs the handlers, and reports
+//! the result with `Finish`. The master can also order an attempt to `Stop`. Its messages are defined in `ToWorker`.
+//!
 //! A *fence* is the fencing token that identifies the grant of an attempt. The log *judges* a result when it records or
-//! rejects it. The *executor* runs the handlers. In the comments on messages, "Lost:" and "Repeated:" say what happens
-//! if the network loses or duplicates the message.
+//! rejects it. A *program* is the process of an external worker, which fetches its attempts from this node over HTTP.
+//! In the comments on messages, "Lost:" and "Repeated:" say what happens if the network loses or duplicates the
+//! message.
 //!
 //! # Invariants
 //!

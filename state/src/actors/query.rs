@@ -1,4 +1,8 @@
-//! Queries about actors, and all answers. They need [`Version::V6`](crate::version::Version::V6).
+//! Queries about durable actors and singletons, and the answers to both these queries and the operations on actors.
+//! They need [`Version::V6`](crate::version::Version::V6).
+//!
+//! A *kind* is an actor type. Its actors are divided into a fixed number of shards, so a kind is identified by a
+//! `SetId`, the id of a set of shards. An `ActorId` is a kind together with a key.
 //!
 //! A host of actors asks for work with a `Fetch`, and gets `Mail`: its *grants*, which are the shards that it holds,
 //! each with a fencing token, and *batches* of messages to run. Each batch has a *stamp*, the revision at which its
@@ -274,6 +278,7 @@ impl ActorQuery {
         match self {
             Self::Reply(actor, _) | Self::Actor(actor) => actor.check(),
             Self::Actors { after, .. } => after.kind.check().and(check_size(after.key.len(), MAX_KEY)),
+            // `count` is the number of the kind's shards, and `after` has one entry for each shard that the host holds.
             Self::Mail(fetch) if fetch.kind.purpose.count().is_none_or(|count| fetch.after.len() > count as usize) => {
                 Err(Refused::Invalid("a host names more grants than its kind has shards".into()))
             }

@@ -116,7 +116,8 @@ impl Keys {
         context: &WriteContext<'_>,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<(), Refused> {
-        // Check the request, the permissions and the precondition.
+        // Check the request, the permissions and the precondition. If the client has asked for a sequential key,
+        // `written_key` appends the revision to the name.
         let key = put.written_key(revision);
         check_key(&key)?;
         check_size(put.value.len(), MAX_VALUE)?;
@@ -134,8 +135,8 @@ impl Keys {
         let expires = put.ttl.map(|ttl| context.time + ttl);
         let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
         let path_write = &mut PathWrite { revision, time: context.time, changes };
-        // A plain write gives the key a real value, not ZooKeeper's null, and ends any automatic removal that the tree
-        // had set for it.
+        // `rewritten` returns the attributes after any write, with the new date. A plain write also gives the key a
+        // real value, not ZooKeeper's null, and ends any automatic removal that the tree had set for it.
         let plain_attributes =
             || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, path_write) };
         let attributes = self.has_tree().then(plain_attributes);
@@ -356,6 +357,7 @@ impl Keys {
 
     /// Sets a key, and reports the change to plain watches and to the tree.
     fn store(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>, writing: &mut PathWrite<'_>) {
+        // Without attributes there is no tree yet, so every key is open and only plain watches exist.
         let Some(attributes) = attributes else {
             self.set(key.clone(), value.clone(), None);
             let change = KeyChange { revision: writing.revision, key, what: KeyEvent::Put(value) };
@@ -378,6 +380,7 @@ impl Keys {
 
     /// Sets a key with its indexes, size and hash, and reports nothing.
     fn set(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>) {
+        // Add the new value to the hash and the sizes.
         let (owner, expires) = (value.owner, value.expires);
         let digest = value.fingerprint(&key);
         self.digest.add(digest);
@@ -385,6 +388,8 @@ impl Keys {
         let bytes = weight(&key, &value, attributes.as_ref());
         self.bytes += bytes;
         self.by_prefix.change(&key, |sum| *sum += bytes);
+
+        // Insert it, and subtract the value that it replaces.
         let stored = StoredValue { value, digest, attributes: attributes.map(Arc::new) };
         self.hidden.count += usize::from(!stored.is_open());
         match self.values.insert(key.clone(), stored) {
@@ -392,6 +397,8 @@ impl Keys {
             // For a key that existed, `forget` updates the index of hidden keys.
             None => self.index_hidden(&key),
         }
+
+        // The owner and the expiry come last, because `forget` would remove the entries if they are unchanged.
         if let Some(owner) = owner {
             let owned = self.owned.entry(owner).or_default();
             owned.bytes += key.len();
@@ -402,6 +409,7 @@ impl Keys {
         }
     }
 
+    /// Removes a key, and reports that to plain watches and to the tree.
     fn remove(&mut self, key: &str, why: KeyEnd, writing: &mut PathWrite<'_>) {
         let Some((key, stored)) = self.values.remove_with_key(key) else { return };
         self.forget(&key, &stored);

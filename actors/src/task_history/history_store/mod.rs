@@ -35,17 +35,21 @@ use super::series::Series;
 pub(super) struct HistoryStore {
     /// One for each class, in the order of [`HistoryClass::ALL`].
     series: Vec<Series>,
+    /// The retention period of a finished task.
     keep_ms: u64,
+    /// The size limit for the three series together.
     bytes_max: u64,
     /// The length of the records at which a segment is closed, in bytes.
     segment_max: u64,
+    /// The latest cluster time that the store was told.
     now: ClusterTime,
     /// True if the files were checked to belong to the replica's cluster (`Series::join`). That needs a replicated
     /// state, which a node without the log does not have.
     has_joined: bool,
     /// The tasks that an operator has erased, which must not be stored.
     erased: TaskSet,
-    /// The segments that may still have erased tasks, each given by its class and the serial number in its name.
+    /// The segments that may still have erased tasks, each given by its class and the serial number in its name. The
+    /// module `erasing` works through this list.
     unchecked: Vec<(HistoryClass, u64)>,
 }
 
@@ -66,8 +70,8 @@ impl HistoryStore {
         })
     }
 
-    /// Updates the cluster id and the time from the replica. Call it before adding the tasks that have finished up to
-    /// this position.
+    /// Takes the time from the replica, and checks once that the files belong to the replica's cluster. Call it before
+    /// adding the tasks that have finished up to this position.
     pub(super) fn follow(&mut self, position: ReplicaPosition) -> io::Result<()> {
         self.set_time(position.time);
         if !self.has_joined && position.has_state() && position.cluster != ClusterId::NONE {
@@ -139,7 +143,8 @@ impl HistoryStore {
         scan
     }
 
-    /// Closes the open segments that have become old, and removes the segments whose retention has ended.
+    /// Closes the open segments that have become old, and removes the segments whose retention has ended. A segment
+    /// expires only with its newest task, so one that kept growing slowly would keep its first tasks for too long.
     fn expire(&mut self) -> io::Result<()> {
         let Self { now, keep_ms, .. } = *self;
         let age_ms = |time: ClusterTime| now.0.saturating_sub(time.0);

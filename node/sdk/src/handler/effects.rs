@@ -168,8 +168,9 @@ impl Effects {
     fn step_of_caller(&self) -> Result<Option<Arc<Self>>, EffectError> {
         match self.steps.lock().as_slice() {
             [] => Ok(None),
-            // Only the handler's own future has a `current_holder`. There, `IN_STEP` tells exactly if the caller is in
-            // a step.
+            // `current_holder` is a task-local value that names the running attempt. It is set only in the handler's
+            // own future, and not in a thread or a spawned task. There, `IN_STEP` tells exactly if the caller is in a
+            // step.
             _ if Slot::current_holder().is_some() => Ok(IN_STEP.try_with(Arc::clone).ok()),
             [only] => Ok(Some(Arc::clone(only))),
             _ => Err(EffectError::Ambiguous),
@@ -183,6 +184,7 @@ impl Effects {
         }
         let mut gathered = self.gathered.lock();
         let gathered = gathered.as_mut().ok_or(EffectError::Ended)?;
+
         let name_len = effect.name().len();
         if name_len == 0 || name_len > MAX_KEY {
             return Err(EffectError::Name { len: name_len, limit: MAX_KEY });
@@ -196,6 +198,7 @@ impl Effects {
         if len > MAX_VALUE {
             return Err(EffectError::TooLarge { len, limit: MAX_VALUE });
         }
+
         gathered.retain(stays);
         gathered.push(effect);
         Ok(self)
@@ -232,6 +235,7 @@ impl From<EffectError> for TaskError {
     }
 }
 
+// Lets `?` convert this error into the error types of applications, such as `anyhow::Error`.
 wrappable!(EffectError);
 
 #[cfg(test)]

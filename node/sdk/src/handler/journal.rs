@@ -16,8 +16,9 @@
 //!
 //! The remaining methods serve handlers that drop steps, for example in a `select!`. This is a **race**: one step wins,
 //! and the cluster stores which steps have lost, so that a later attempt takes the same branch. If a dropped step is a
-//! wait for a signal, it is also **withdrawn**, so that it does not keep the signal from other waits (see
-//! `begin_withdrawals`).
+//! wait for a signal, it is also **withdrawn**, so that it does not keep the signal from other waits. A wait that an
+//! earlier attempt has stored is withdrawn, too, if this attempt does not reach it, but only if it is **unreceived**:
+//! it has no signal yet, or no code can have acted on its signal. `begin_withdrawals` collects both kinds.
 //!
 //! # Invariants
 //!
@@ -92,15 +93,19 @@ struct JournalFacts {
     last_ended: Option<String>,
     /// True if an operator has drained the worker, according to the last response.
     is_draining: bool,
+
+    // The outcomes that the handler has got.
     /// The steps that have returned a failure to the handler, in that order.
     failures: Vec<FailedStep>,
     /// The steps that have returned to the handler without a setback.
     succeeded: BTreeSet<String>,
     /// The steps whose setbacks the handler has not followed with another step.
     last_setbacks: Vec<String>,
+
+    // The waits for signals, and their withdrawals.
     /// The waits for signals that the handler has dropped, until their withdrawal begins.
     cancelled: Vec<String>,
-    /// The stored waits that must be withdrawn unless the attempt reaches them, until their withdrawal begins.
+    /// The stored waits that are unreceived. The next batch withdraws each one that the attempt has not reached.
     unreceived: Vec<String>,
     /// The stored waits whose signals an earlier attempt may have received, with the times of their ends.
     received: BTreeMap<String, ClusterTime>,
@@ -243,8 +248,7 @@ impl StepJournal {
         facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
         facts.count = facts.stored.len();
 
-        // Sort the stored waits for signals, for `begin_withdrawals`.
-        // The cluster sets `is_unreceived` for a wait that is still open, or whose signal no code can have acted on.
+        // Divide the stored waits for signals into unreceived and received ones, for `begin_withdrawals`.
         facts.unreceived = facts.stored.values().filter(|it| it.is_unreceived).map(|it| it.name.clone()).collect();
         let received = facts.stored.values().filter(|it| it.can_withdraw && !it.is_unreceived);
         facts.received = received.filter_map(|it| Some((it.name.clone(), it.ended?))).collect();
@@ -289,7 +293,8 @@ impl StepJournal {
         withdrawals.clone()
     }
 
-    /// Notes the responses to a batch of withdrawals, unless another step has done so.
+    /// Notes the responses to a batch of withdrawals. Several steps may await the same batch, and only the first call
+    /// has an effect.
     pub(crate) fn note_withdrawn(&self, batch: &Withdrawals, records: Vec<StepRecord>) {
         let mut facts = self.facts.lock();
         if facts.withdrawals.take_if(|known| known.ptr_eq(batch)).is_none() {
@@ -325,7 +330,7 @@ impl StepJournal {
         known.as_ref().map(|known| look(known, &facts.stored, &facts.passage))
     }
 
-    /// Keeps the children of an ended step for later attempts on this worker.
+    /// Caches the child tasks of an ended step, so that later attempts on this worker need not read them again.
     pub(crate) fn keep_children(&self, ended: &StepRecord, children: &[MemberView]) {
         self.known.lock().iter_mut().for_each(|known| known.keep_children(ended, children));
     }
@@ -337,8 +342,7 @@ impl StepJournal {
         }
     }
 
-    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet. A step that
-    /// followed a failure does not count once a replay has repeated the failed step with success.
+    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet.
     pub(crate) fn is_behind(&self) -> bool {
         // Each of these shows that an attempt has reached a step:
         // * It has begun.
@@ -350,6 +354,8 @@ impl StepJournal {
             step.began.is_some() || step.outcome.is_none() || (step.kind == StepKind::Signal && step.attempt > 0)
         };
         let facts = self.facts.lock();
+        // Suppose that the step `charge` failed, and the handler then ran `apologise`. If a replay repeats `charge`
+        // with success, the handler may never reach `apologise`, so that step does not count.
         let is_bypassed =
             |step: &StepRecord| step.after_failure_of.as_ref().is_some_and(|failed| facts.succeeded.contains(failed));
         facts.stored.values().any(|step| was_reached(step) && !is_bypassed(step))

@@ -14,7 +14,10 @@
 //! 4. The step returns to the handler, and `leave` removes it.
 //!
 //! New work begins only when no open step has an outcome, so the loser of a race is dropped before it can run again.
-//! Read `next` first. The methods above it mostly record or report the facts that it uses.
+//! A *start* is a step that only returns a handle, for example to a timer. It has no outcome to order, so it returns
+//! ahead of all others.
+//!
+//! Read `StepPhase` and `next` first. The methods above `next` mostly record or report the facts that it uses.
 //!
 //! # Three complications
 //!
@@ -51,9 +54,12 @@ pub(crate) struct OpenSteps {
     steps: BTreeMap<StepTicket, OpenStep>,
     /// The ticket of the step that was opened last.
     newest: StepTicket,
-    /// The value of `newest` when a step last returned. Any step up to this ticket that is still open was *overtaken*:
-    /// another step has returned while it was open.
-    overtaken: StepTicket,
+    /// The value of `newest` when a step last returned. If a step up to this ticket is still open, another step has
+    /// returned while it was open.
+    newest_at_return: StepTicket,
+    /// Like `newest_at_return`, but the return of a start does not count. Only the steps up to this ticket can have
+    /// lost a race to the last outcome.
+    newest_at_outcome: StepTicket,
     /// True if the order of the step that returned last is stored.
     is_order_stored: bool,
     /// True from the return of a step until the handler is at rest.
@@ -64,8 +70,6 @@ pub(crate) struct OpenSteps {
     last_end: StepEndMark,
     /// The stored order of the ends.
     ends: EndOrder,
-    /// The value of `newest` when a step last returned an outcome. Only steps up to this ticket can lose to it.
-    rivals: StepTicket,
     /// The winners and losers of races, in earlier attempts and in this one.
     pub(crate) races: Races,
 }
@@ -80,7 +84,8 @@ struct EndOrder {
     /// True if the handler may skip stored steps because of a checkpoint, so that an unreached step does not indicate
     /// an added step.
     has_checkpoint: bool,
-    /// The attempt knows the steps with all numbers up to this one.
+    /// The attempt knows the steps with all numbers up to this one. For example, if it knows the numbers 1, 2 and 4,
+    /// this is 2, and `scattered` contains 4.
     complete: u32,
     /// The known numbers above `complete`. A number that is still unknown separates them from it.
     scattered: BTreeSet<u32>,
@@ -128,15 +133,15 @@ pub(crate) enum StepPhase {
     Beginning,
     /// It has its outcome, and waits for its turn.
     Returning,
-    /// It waits until its record is ready.
+    /// It waits until a read shows that it has ended in the cluster, like a sleep or a wait for a signal.
     Parked,
-    /// It waits in the same way, but can continue only in the next attempt.
+    /// Its code has failed, and it waits for the next try. That needs a new attempt, because the code is an `FnOnce`.
     Deferred,
     /// The attempt has been halted, so it is about to end, and need not wait for this step.
     Halted,
 }
 
-/// The next event of a handler that is at rest.
+/// The action that the driver takes next for a handler that is at rest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextStepEvent {
     /// This step returns. The number is its position in the stored order, or zero if its order is not stored or the
@@ -235,18 +240,18 @@ impl OpenSteps {
             Some(step) if step.is_start => self.races.note_start(step.name),
             Some(step) => {
                 let end = self.ends.by_name.get(&step.name).copied();
-                (self.is_order_stored, self.rivals) = (end.is_some(), self.newest);
+                (self.is_order_stored, self.newest_at_outcome) = (end.is_some(), self.newest);
                 self.races.note_return(step.name, end.and_then(|end| end.time));
             }
             None => {}
         }
-        (self.overtaken, self.is_reacting) = (self.newest, true);
+        (self.newest_at_return, self.is_reacting) = (self.newest, true);
         self.changes += 1;
     }
 
     /// Notes that the handler has dropped this step in reaction to the last outcome.
     pub(crate) fn note_loser(&mut self, ticket: StepTicket) {
-        if let Some(step) = self.steps.get(&ticket).filter(|step| ticket <= self.rivals && !step.is_start) {
+        if let Some(step) = self.steps.get(&ticket).filter(|step| ticket <= self.newest_at_outcome && !step.is_start) {
             self.races.note_loser(&step.name, self.ends.by_name.get(&step.name).map_or(0, |end| end.order));
         }
     }
@@ -295,7 +300,8 @@ impl OpenSteps {
     /// Returns true if the handler drops this step because of the outcome of another one, and not because a timeout
     /// outside of the steps has expired.
     pub(crate) fn has_lost_race(&self, ticket: StepTicket) -> bool {
-        ticket <= self.overtaken && (self.is_reacting || self.steps.get(&ticket).is_some_and(|it| !it.is_polled()))
+        let was_overtaken = ticket <= self.newest_at_return;
+        was_overtaken && (self.is_reacting || self.steps.get(&ticket).is_some_and(|it| !it.is_polled()))
     }
 
     /// Returns true if the cluster has stored the order of the step that returned last, so that every attempt gets its
@@ -356,7 +362,8 @@ impl OpenSteps {
         waiting.map(|step| step.name.clone()).collect()
     }
 
-    /// Counts the open steps that hold a clone of this waker, and the open steps that hold another waker.
+    /// Counts the open steps that hold a clone of this waker, and the open steps that hold another waker. The driver
+    /// passes the handler's waker. If that has further clones, the handler awaits something other than steps.
     pub(crate) fn holders_of(&self, waker: &Waker) -> (usize, usize) {
         let holders = self.steps.values().filter(|step| step.waker.data() == waker.data()).count();
         (holders, self.steps.len() - holders)
@@ -448,21 +455,21 @@ impl OpenSteps {
         }
     }
 
-    /// Wakes the steps of an event. Returns false if there are none.
+    /// Carries out a decision of `next`, by waking the steps that it concerns. Returns false if there are none.
     pub(crate) fn proceed(&mut self, next: NextStepEvent) -> bool {
         // A position above zero means that the step returns in the stored order.
         if let NextStepEvent::Return(ticket, 1..) = next {
             self.last_end = self.ends.by_name[&self.steps[&ticket].name];
         }
         let (changes, mut has_woken) = (self.changes, false);
-        // The events for which earlier steps are about to wait.
+        // The names, such as signals, for which earlier steps are about to wait.
         let mut claimed = BTreeSet::<String>::new();
         for (ticket, step) in &mut self.steps {
             // The loser of an earlier race does not begin.
             if next == NextStepEvent::Begin && !step.is_start && self.races.winner_over(&step.name).is_some() {
                 continue;
             }
-            // A step does not begin yet if an earlier step is about to wait for one of the same events.
+            // A step does not begin yet if an earlier step is about to wait for one of the same names.
             let is_queued = step.unsent_sources.iter().any(|source| claimed.contains(source));
             if next == NextStepEvent::Begin && step.is_polled() {
                 claimed.extend(step.unsent_sources.iter().cloned());
@@ -498,7 +505,10 @@ impl OpenSteps {
     /// * This step had not begun before `end`, so it was not part of the code that produced that order.
     fn is_added_before(&self, step: &OpenStep, end: StepEndMark) -> bool {
         let missing = self.ends.unreached.range(step.opened_after..).next();
-        !self.ends.has_checkpoint && missing.is_some_and(|order| *order < end.order) && Some(step.began) >= end.time
+        let is_stored_step_due = missing.is_some_and(|order| *order < end.order);
+        // `None` sorts first, so this is also true if the time of the end is unknown.
+        let had_not_begun = Some(step.began) >= end.time;
+        !self.ends.has_checkpoint && is_stored_step_due && had_not_begun
     }
 
     /// Returns the position of a step among those that return, if it is known. It is the step's stored number. It is

@@ -1,7 +1,7 @@
 //! A *lane*: the buffer in which a process keeps its messages for one sharded actor, which is identified by its key.
 //!
 //! Messages wait in the lane while the key's previous batch is in flight, and then leave together as the next batch.
-//! A *call* is a message whose sender waits for a reply.
+//! A *call* is a message whose sender waits for a reply, and a *cast* is a message without a reply.
 //!
 //! Each call has a *depth*: zero if it comes from outside of an actor, and otherwise one more than the message whose
 //! handler makes it. The depth matters while a shard moves to another node. Such a shard must become empty, but the
@@ -23,9 +23,9 @@ use crate::types::Nanos;
 pub(super) struct LaneTotals {
     pub(super) bytes: usize,
     pub(super) messages: usize,
-    /// The id of the last message that a shutdown waits for. `marked_messages` counts the remaining messages up to that
-    /// id.
+    /// The id of the last message that a shutdown waits for. It does not wait for the messages that keep arriving.
     pub(super) mark: u64,
+    /// The number of messages with ids up to `mark` that are still in the lanes.
     pub(super) marked_messages: usize,
 }
 
@@ -34,6 +34,7 @@ pub(super) struct LaneTotals {
 pub(super) struct KeyLane {
     pub(super) key: Arc<str>,
     pub(super) waiting: VecDeque<Buffered>,
+    /// True while a batch of this lane is in flight.
     pub(super) is_in_flight: bool,
     /// The size of the waiting messages and of those in flight.
     pub(super) bytes: usize,
@@ -41,10 +42,12 @@ pub(super) struct KeyLane {
     pub(super) nested_calls: BTreeMap<u8, usize>,
     /// The time since which the lane has been stalled: it has had nested calls, and its actor has taken no message.
     pub(super) nested_since: Nanos,
-    /// The last time at which the actor was known to take one of its messages, or to move.
+    /// The last time at which the actor was known to take a message of this lane, or its shard was seen moving to
+    /// another node. Both keep the waiting casts from expiring (see `has_expired`).
     pub(super) progressed: Option<Nanos>,
 }
 
+/// A message that waits in a lane or is in flight.
 #[derive(Debug)]
 pub(super) struct Buffered {
     pub(super) message: Message,
@@ -83,8 +86,8 @@ impl KeyLane {
         depth.saturating_add(u8::try_from(stalled.as_millis() / WAIT_PER_DEPTH.as_millis()).unwrap_or(u8::MAX))
     }
 
-    /// Returns true if a message must fail. A call fails at its deadline. A message without a caller waits beyond its
-    /// deadline while the lane makes progress: a batch is in flight, or there was progress within `CAST_TIMEOUT`.
+    /// Returns true if a message must fail. A call fails at its deadline. A cast waits beyond its deadline while the
+    /// lane makes progress: a batch is in flight, or there was progress within `CAST_TIMEOUT`.
     pub(super) fn has_expired(&self, buffered: &Buffered, now: Nanos) -> bool {
         let is_progressing = self.is_in_flight || self.progressed.is_some_and(|at| now.since(at) < CAST_TIMEOUT);
         buffered.deadline <= now && (buffered.message.is_call || !is_progressing)
@@ -110,13 +113,14 @@ impl KeyLane {
         self.waiting = waiting;
     }
 
-    /// Frees the space of a message that has left the buffers.
-    pub(super) fn remove(&mut self, message: &Buffered, totals: &mut LaneTotals) {
-        self.bytes -= message.message.size();
-        totals.bytes -= message.message.size();
+    /// Subtracts a message from all counts, after the caller has taken it out of the lane or its batch.
+    pub(super) fn remove(&mut self, buffered: &Buffered, totals: &mut LaneTotals) {
+        self.bytes -= buffered.message.size();
+        totals.bytes -= buffered.message.size();
         totals.messages -= 1;
-        totals.marked_messages -= usize::from(message.message.id <= totals.mark);
-        if let Entry::Occupied(mut count) = self.nested_calls.entry(message.depth) {
+        totals.marked_messages -= usize::from(buffered.message.id <= totals.mark);
+        // There is no entry for depth zero, so this affects only nested calls.
+        if let Entry::Occupied(mut count) = self.nested_calls.entry(buffered.depth) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

@@ -1,7 +1,8 @@
 """Sends the output and the outcomes of attempts to the node.
 
 The pool that runs the functions calls :class:`Reports` when an attempt prints, makes a request or ends. The requests to
-the node are made by background threads. A ``Run`` is the worker's record of one attempt.
+the node are made by background threads. A ``Run`` is the worker's record of one attempt, and ``run.start`` is the order
+that has started it, with the attempt's id, fencing token and options.
 
 The *report* of an attempt's end has one of four verbs: ``complete`` for a result, ``fail``, ``suspend`` for a wait or a
 pause, and ``release``, which hands the attempt back. If the node refuses a report, a short failure with the reason
@@ -13,7 +14,16 @@ through ``_report``, which first sends the rest of the attempt's log and then ca
 A *registration* is the worker's membership at a node, which lasts as long as its lease of ``ttl`` seconds is renewed.
 The ``Link`` makes the requests to that node. A worker *moves* when it resumes its registration at another node (see
 :mod:`.link`). An attempt *survives* if it has the option ``survive_outage``: it may then continue for
-``start.survives`` seconds after the end of the lease.
+``start.survives`` seconds after the end of the lease. Only newer clusters let workers move
+(``link.can_move``). That flag also stands for other features of these clusters, such as batches of results.
+
+These flags of a ``Run`` change what is reported:
+
+* ``is_stopped``: the function was asked to stop, so its outcome may be partial.
+* ``is_late``: the worker has stopped it at its time limit. It fails, whatever it has returned.
+* ``is_given_up``: the worker has stopped it because the lease ended. Its outcome is not reported.
+* ``is_evictable``: the cluster may drop the done task early when the quota is short. The worker permits that with a
+  separate request, an *acknowledgement*.
 """
 
 from __future__ import annotations
@@ -62,7 +72,11 @@ class _Log:
 
 
 class Reports:
-    """The reports of one registration."""
+    """The reports of one registration.
+
+    ``results`` collects small results into batches. ``is_lost`` returns true if the registration has no lease.
+    ``on_end`` gets the attempts about which nothing more will be sent. ``on_abort`` is explained in ``_report``.
+    """
 
     def __init__(
         self,
@@ -118,7 +132,7 @@ class Reports:
             finally:
                 answer(Answer(request.number, problem))
 
-        # The function asks for the cluster of its worker, which needs no request to the node.
+        # With `PLACE`, the function asks how to reach the worker's cluster. The worker knows that without the node.
         if request.verb == PLACE:
             answer(Answer(request.number, None, self._link.place().packed()))
         elif not self._in_background(send):
@@ -130,6 +144,7 @@ class Reports:
         run.has_outcome, run.duration = True, now() - run.since
         if run.is_late:  # The worker has stopped it at its time limit.
             outcome = Failed(run.start.fence, f"timed out after {run.start.timeout:g}s")
+
         if isinstance(outcome, Failed):
             self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
             self._in_background(
@@ -142,10 +157,10 @@ class Reports:
         if isinstance(outcome, Suspension):
             self._suspend(run, outcome)
             return
+
+        # The function has returned a result. An evictable result is not batched, because only `_report` acknowledges.
         run.has_steps, run.is_evictable = outcome.has_steps, outcome.is_evictable
-        # An evictable result is not batched, because `_report` must acknowledge it before the cluster may evict it.
         fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
-        # `can_move` is true if the cluster lets workers move. Results are batched only in such a cluster.
         if fits_batch and self._link.can_move and not run.is_stopped and not run.is_evictable:
             self._results.add(run, outcome)
         else:
@@ -159,6 +174,7 @@ class Reports:
         self._notes.event(f"{run.start.attempt} {run.start.kind}: handed back: {why}")
 
     def _suspend(self, run: Run, suspension: Suspension) -> None:
+        """Report that an attempt has ended because its task restarts, waits for a step, or pauses."""
         name = f"{run.start.attempt} {run.start.kind}"
         report = {"attempt": run.start.attempt, "fence": suspension.fence, "name": suspension.step}
         if "restart" in suspension.details:
@@ -191,6 +207,7 @@ class Reports:
         return True
 
     def _flush(self, run: Run, log: _Log, pause: float) -> None:
+        """Wait ``pause`` seconds for more output, and then send the unsent part of a log."""
         time.sleep(pause)
         with log.sending:
             with self._lock:
@@ -225,6 +242,7 @@ class Reports:
             time.sleep(0.2)
 
     def _send_results(self) -> None:
+        """Send batches of small results until ``close`` is called."""
         while batch := self._results.take():
             self._note_done([run for run, _ in batch])
             recorded: set[int] = set()
@@ -241,8 +259,9 @@ class Reports:
 
     def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         """Send the rest of an attempt's log and then its end, and tell the registration that it is finished."""
-        # The application's hooks around the function do not see every end of a task. `on_abort` is its callback for the
-        # others: a stop, a crash, a hand-back or a refused result. So a result counts until it has been accepted.
+        # A task can end in ways that the application's code around the function does not see: by a stop, a crash, a
+        # hand-back or a refused result. The application learns of these through `on_abort`. Any result may still be
+        # refused, so `may_be_aborted` is cleared only after its delivery.
         may_be_aborted = run.is_stopped or run.has_lost_process or verb in ("release", "complete")
         try:
             with self._lock:
@@ -282,7 +301,7 @@ class Reports:
             self._notes.event(f"{run.start.attempt}: `on_abort` is not called because of {error!r}")
 
     def _await_abort(self, run: Run) -> Aborted | None:
-        """Wait until the end of an attempt is committed. Returns a message if its task is final but not done."""
+        """Wait until the cluster has recorded an attempt's end. Returns the argument for ``on_abort``, if it is due."""
         end = now() + COMMIT_TIMEOUT
         while now() < end and not self._is_lost():
             if task := self._link.read_task(run.start.task):

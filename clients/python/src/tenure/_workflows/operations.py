@@ -59,7 +59,11 @@ T = TypeVar("T")
 
 
 class Operations:
-    """The state that the operations of an attempt share. ``end`` records an ending. Any thread may use it."""
+    """The state that the operations of an attempt share. Any thread may use it.
+
+    The callback ``end`` makes an error the ending, unless there is one already. For an ordinary exception, which the
+    function could catch, it then raises ``Suspended`` or ``StepAborted`` instead.
+    """
 
     def __init__(self, attempt: Attempt, store: Store, records: Records, end: Callable[[BaseException], None]) -> None:
         self.attempt = attempt
@@ -68,12 +72,16 @@ class Operations:
         #: The stored steps. ``records.orders`` has the number of each step that has ended.
         self.records = records
         self.end = end
+
+        # The steps that the function has reached, compared with earlier attempts.
         #: The names of the steps that this attempt has reached.
         self.names: set[str] = set()
         #: Tracks the steps that a new version of the code has added in front of stored steps.
         self.deployments = Deployments(store, records, self.names)
         #: The races that the function has decided. Later attempts must see the same winners.
         self.races = Races(store, records, self.names)
+
+        # The open operations.
         self.active: set[Operation] = set()
         #: The parked operations, each with the step that it awaits.
         self.parked: dict[Operation, str] = {}
@@ -83,14 +91,19 @@ class Operations:
         self.changed = Notifier()
         #: The number of changes to ``active`` and ``parked``. It serves as a logical clock.
         self.changes = 0
+
+        # The outcomes that the function has received.
         #: The value of ``changes`` when an operation last returned its outcome.
         self.last_return = 0
         #: The last outcomes that the function has received, for the checks in ``dropped_signals.py``.
         self.progress = Progress()
-        #: False if the last outcome that the function has seen has no number.
+        #: True unless the last outcome that the function has seen lacks a number. Without one, the next attempt may
+        #: get that outcome at another point.
         self.is_ordered = True
         #: The errors, timeouts and failed children that steps have returned. A replay may run these steps again.
         self.setbacks = Setbacks()
+
+        # Cancellations, and the requests that outlast them.
         #: The name of an operation that has lost a race which the next attempt may decide differently.
         self.loser: str | None = None
         #: The name of a step on which the function has given up after a timeout of asyncio, until the next outcome.
@@ -104,6 +117,8 @@ class Operations:
         self.interrupted_step: str | None = None
         #: The ending that the cancellation of an operation has caused.
         self.cancellation: BaseException | None = None
+
+        # The end of the function.
         #: True once the ``async`` function has ended.
         self.is_closed = False
         #: True if it has ended with an error.
@@ -140,7 +155,7 @@ class Operations:
             return [operation.name for operation in (*self.active, *self.parked)]
 
     def move(self, operation: Operation, *, is_active: bool = False, awaits: str | None = None) -> None:
-        """Make an operation active, park it, or else remove it."""
+        """Make an operation active, or park it until the step ``awaits`` is ready. With neither argument, remove it."""
         with self._lock:
             self.changes += 1
             if is_active:
@@ -195,6 +210,7 @@ class Operations:
             raise StepAborted(message_of(ending)) from ending
 
     def raise_if_stopped(self) -> None:
+        """Raise if the worker has asked the attempt to stop, or if the attempt has ended."""
         if self.attempt.stopped.is_set() or self.state.has_ended:
             raise Stopped
 
@@ -316,10 +332,13 @@ class Operation:
         self.raised: Exception | None = None
         #: True if it returns a timeout or failed children. A replay repeats its step if the function then fails.
         self.has_timeout_or_failed_child = False
+
         #: True while it waits at a gate, and while it waits for its turn. ``Operations.release`` clears both.
         self.is_at_gate = self.awaits_turn = False
         #: True while a request of ``change`` is in flight.
         self.is_sending = False
+
+        # The facts about its cancellation.
         #: True if it was cancelled while the code of its step was running, so that the code may run again.
         self.was_code_interrupted = False
         #: True if the function has cancelled it as a reaction to an outcome.
@@ -480,7 +499,7 @@ class Operation:
 
     async def _await_turn(self) -> None:
         """Wait until the sequencer lets the operation return its outcome."""
-        # If the step has not ended, there is no outcome to order.
+        # `order` is the number of the step. If the step has not ended, there is no outcome to order.
         if (order := self._operations.records.orders.get(self.ordered_by or "")) is None:
             self.ordered_by = None
         if self.is_async:
@@ -543,12 +562,17 @@ class Operation:
             self._operations.end(error)
 
     def _note_if_cancelled_in_order(self) -> None:
+        """Set ``is_cancelled_in_order`` if the cancellation that has just arrived is a reaction to an outcome."""
         # `is_reacting` is true while the function runs the code that follows an outcome, which every attempt repeats.
         if self._sequencer and not self._is_finishing_request:
             self.is_cancelled_in_order |= self._sequencer.is_reacting
 
     def _note_cancellation(self) -> None:
-        """Accept this cancellation if every attempt repeats it. Otherwise the attempt fails or pauses."""
+        """Accept this cancellation if every attempt repeats it. Otherwise the attempt fails or pauses.
+
+        Setting ``loser`` does not end the attempt yet. It raises a ``Mistake`` when the function next uses an
+        operation or returns a result (see ``raise_if_race_is_unrepeatable``).
+        """
         # The operation may have lost a race if another one has returned since it began.
         may_have_lost = self._operations.last_return >= self.began
         self._operations.allows_unawaited_coroutines = True

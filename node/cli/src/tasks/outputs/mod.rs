@@ -65,7 +65,8 @@ pub(crate) struct OutputFetcher {
     absent: RefCell<Absences>,
     /// The directory that receives the returned files.
     destination: Arc<Mutex<Destination>>,
-    /// Starts the destination's postponed search for changed source files, even if no further result arrives. It is
+    /// After files were returned, the destination looks for sent files that the user has edited meanwhile, and touches
+    /// them so that `make` notices the edits. It may postpone that search, and this timer then starts it. The timer is
     /// created when the first returned files arrive.
     search_timer: OnceCell<SearchTimer>,
 }
@@ -131,8 +132,8 @@ impl OutputFetcher {
         self.copy_stderr(command, sink).await
     }
 
-    /// Reads small output files from their nodes into `command`. Many calls can run concurrently, ahead of the
-    /// printing.
+    /// Reads small output files from their nodes into `command`, so that their streams become inline. Many calls can
+    /// run concurrently, ahead of the printing.
     pub(crate) async fn load(&self, command: &mut CommandOutput) -> Result<(), OutputError> {
         for stream in [OutputStream::Stdout, OutputStream::Stderr] {
             let Some(file) = command.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
@@ -198,7 +199,7 @@ impl OutputFetcher {
         copied: &mut CopiedPrefix,
         sink: Sink<'_>,
     ) -> Result<bool, OutputError> {
-        let differs = || {
+        let output_differs = || {
             command
                 .incomplete("a part of it was already printed, and the new run produced different output", PRINT_AGAIN)
         };
@@ -207,6 +208,8 @@ impl OutputFetcher {
         if file.is_some_and(|file| file.matches(&copied.hash)) {
             return Ok(true);
         }
+
+        // Read the stream from its beginning. Without a file, the stream is inline, and is a single piece.
         while read.bytes < file.map_or(command.inline(stream).len() as u64, |file| file.bytes) {
             let piece = match file {
                 Some(file) => self.piece(file, request(command, stream, read.bytes, PIECE_MAX)).await?,
@@ -217,15 +220,16 @@ impl OutputFetcher {
             }
             // `read` covers this run's stream from its beginning. Only the bytes beyond `copied` are passed on. When
             // `read` catches up with `copied`, `add_beyond` compares their hashes, and returns `None` if they differ.
-            let new_bytes = read.add_beyond(copied, &piece).ok_or_else(differs)?;
+            let new_bytes = read.add_beyond(copied, &piece).ok_or_else(output_differs)?;
             sink(new_bytes).map_err(OutputError::Other)?;
             if read.bytes > copied.bytes {
                 copied.clone_from(&read);
             }
         }
+
         // This run's stream is shorter than the part that was already printed.
         if read.bytes < copied.bytes {
-            return Err(differs());
+            return Err(output_differs());
         }
         Ok(file.is_none_or(|file| file.matches(&read.hash)))
     }

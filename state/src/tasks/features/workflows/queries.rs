@@ -55,8 +55,8 @@ impl State {
     #[doc(hidden)]
     pub fn capacity_for_steps(&self) -> Capacity {
         let steps = self.tasks.workflows.bytes();
-        // Tasks may normally use seven eighths of the quota (`for_backlog`). For steps, that share is taken of twice
-        // the quota (`with_results`), the same raised limit up to which the results of accepted tasks are stored.
+        // Like results, steps belong to work that was accepted already, so they may exceed the quota. `with_results`
+        // doubles the quota, and `for_backlog` takes the seven eighths of it that are available to tasks.
         let limit = Quota(self.quota.with_results()).for_backlog();
         let other_task_bytes = self.tasks.bytes() - steps;
         Resource::Steps.at(steps, limit.saturating_sub(other_task_bytes))
@@ -79,13 +79,17 @@ impl Tasks {
         query.check()?;
         self.stage(query.task).ok_or(Refused::NotFound)?;
 
-        // An attempt *reaches* a step when its code asks for it. `last_reached` is the position of the last such step.
-        // The other facts here describe what a replay would do, and apply only if the task has ended without a result.
+        // Collect the facts about the whole task. `is_repeated` tells if a replay would run a step again although its
+        // work was not undone.
         let is_repeated = self.repeated_by_replay(query.task);
+        // An attempt *reaches* a step when its code asks for it. `last_reached` is the position of the last such step.
+        // The facts about a replay apply only if the task `has_failed`.
         let (last_reached, has_failed) = (self.workflows.last_reached(query.task), self.has_failed(query.task));
+        // The names of the failed steps whose outcomes a replay would not inherit.
         let discarded_failures = self.failures_discarded_by_replay(query.task);
         // The previews of a replay share this budget. It bounds the children and steps that one response visits.
         let preview_budget = Cell::new(PREVIEW_BUDGET);
+        // For each step, the undo tasks that have failed in its children. An operator must replay these first.
         let failed_undos = self.failed_undos_below(query.task);
 
         // Builds the response for one step: its view, plus the fields that depend on other steps or on descendants.

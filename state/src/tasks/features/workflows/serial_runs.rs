@@ -10,8 +10,8 @@
 //!
 //! # Invariants
 //!
-//! * A run reserves the key only while it holds the key. So a step that a client has sent or a replay has inherited
-//!   does not count.
+//! * A run begins its reservation only during an attempt, when it holds the key anyway. So only a step that an attempt
+//!   has changed counts. A step that a client has sent or a replay has inherited can exist before the first attempt.
 //! * The reservation follows from the record and the steps of the run. A change of the schedule does not affect it.
 
 use crate::mutants::{Bug, is_on};
@@ -21,10 +21,11 @@ use crate::types::TaskId;
 use crate::{Delivery, Options};
 
 impl Tasks {
-    /// Is called when an attempt has changed a step. If its task belongs to a run that has begun, the task reserves its
-    /// key until it finishes.
+    /// Reserves a task's key until the task finishes, if the task belongs to a run that has begun. It is called
+    /// whenever an attempt has changed a step.
     pub(super) fn keep_key_of_schedule(&mut self, id: TaskId) {
-        // `plain_key` is the task's `one_per` key, unless the task has precedence for that key already.
+        // `plain_key` is the task's `one_per` key. It is `None` if the task already ranks above the ordinary tasks that
+        // wait for that key, for example because an earlier call has made the reservation.
         if self.permits.plain_key(id).is_some_and(|key| self.belongs_to_begun_run(id, key)) {
             self.permits.keep_key(id);
         }

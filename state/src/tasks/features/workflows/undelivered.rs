@@ -52,14 +52,14 @@ impl Tasks {
         let done = self.workflows.undelivered.iter().rev().take(VISITED_MAX).copied();
         // Before cluster version 11, no dead task is reported. A node of an earlier release would advise sending the
         // signals again, although a replay delivers them.
-        let queues = self.workflows.inbox.tasks_with_queued().take_while(|_| self.version >= Version::V11);
-        let dead = queues.take(QUEUES_MAX).filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
-        let stranding = dead.take(VISITED_MAX).filter(|task| self.strands_signals(*task));
+        let with_queued = self.workflows.inbox.tasks_with_queued().take_while(|_| self.version >= Version::V11);
+        let dead = with_queued.take(QUEUES_MAX).filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
+        let dead_with_signals = dead.take(VISITED_MAX).filter(|task| self.strands_signals(*task));
 
         // Count the tasks by their type, and by whether they still await a replay. The first task of each group becomes
         // its example.
         let mut by_kind = BTreeMap::new();
-        for task in done.chain(stranding) {
+        for task in done.chain(dead_with_signals) {
             let (record, is_dead) = (self.records[&task].record(), !self.is_done(task));
             let (kind, is_recent) = (&record.spec().kind, record.ended().is_some_and(|end| now < end + REPORTED_FOR));
             if (is_recent || is_dead) && kind.starts_with(prefix) {
@@ -74,8 +74,8 @@ impl Tasks {
         by_kind.into_values().take(MAX_PAGE).collect()
     }
 
-    /// Returns true if no other task has taken over the queue of a dead task. A child does not count, because its
-    /// parent handles its failure.
+    /// Returns true if the queued signals of a dead task are stranded: no other task has taken them over. Returns false
+    /// for a dead child, because its parent handles its failure.
     fn strands_signals(&self, dead: TaskId) -> bool {
         // A *successor* is the task that follows the dead one, such as its replay. A new submission with the same
         // idempotency key is a successor, too, but it inherits nothing. Unlike a replay, it has no `origin`.

@@ -53,7 +53,8 @@ impl Tasks {
         // A client that skips a wait before it has begun does not know its kind, so the skip was stored as a sleep.
         let existing = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
         let is_skipped = existing.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
-        // Work on a copy of the stored step, or on a new step. Nothing changes until it is written back.
+        // Work on a copy of the stored step, or on a new step. Nothing changes until it is written back. `reach_step`
+        // discards an early outcome if the kinds differ, so a skipped wait is looked up as a sleep.
         let mut stored = self.reach_step(target, if is_skipped { StepKind::Sleep } else { kind })?;
         // The wait has begun before, so this request is a repetition, for example by a later attempt. Only the sources
         // of a race may change.
@@ -68,7 +69,8 @@ impl Tasks {
         let end_time = self.plans.cluster_time(until);
         require(end_time.is_none_or(|time| time <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
 
-        // A race has no signal of its own, so it discards an early signal with its name.
+        // Fill in the record. A race (`of` is not empty) has no signal of its own, so it discards an early signal with
+        // its name.
         if (!of.is_empty() && !is_skipped) || is_on(Bug::MissesEarlySignals) {
             (stored.record.outcome, stored.record.ended, stored.record.taken_by) = (None, None, None);
         }
@@ -215,6 +217,8 @@ impl Tasks {
             } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
                 self.end_retry_delay(task, &name, step);
             } else {
+                // The wait has timed out. Before cluster version 9, there are no races, and every wait ends at the
+                // time of this entry.
                 let has_races = self.version >= Version::V9;
                 self.workflows.edit(task, &name, |StoredStep { record, .. }| {
                     // A race compares the ends of sleeps. So a sleep ends at its due time, and not at the time of this
@@ -228,19 +232,21 @@ impl Tasks {
         }
     }
 
-    /// Returns the time at which the master should next propose the command `Expire`: when a wait ends or a retired
-    /// idempotency key expires, or immediately if rows of removed tasks (`discarded`) have yet to be deleted.
+    /// Returns the time at which the master should next propose the command `Expire` on behalf of workflows. That
+    /// command ends waits, and also cleans up.
     pub(in crate::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
-        // `lines` tracks the idempotency keys of workflows and their replays. A key is retired when its work was
-        // undone.
-        if self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty() {
+        // The data of removed tasks is listed in `discarded` until `Expire` has deleted it, which is due immediately.
+        // `lines` tracks the idempotency keys of workflows and their replays. A key is `retired` when its work was
+        // undone, and that record expires, too.
+        let has_nothing_to_delete = self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty();
+        if has_nothing_to_delete {
             earliest([self.first_timer().map(|(time, _)| time), self.workflows.lines.retired.next_expiry()])
         } else {
             Some(ClusterTime(0))
         }
     }
 
-    /// Returns true if a wait is open and its timer has run out.
+    /// Returns true if the timer of a wait has run out. A wait has a timer only between its beginning and its outcome.
     pub(super) fn is_due(&self, stored: &StoredStep, now: ClusterTime) -> bool {
         stored.timer().and_then(|until| self.plans.cluster_time(until)).is_some_and(|end| end <= now)
     }

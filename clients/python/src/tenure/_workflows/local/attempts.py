@@ -42,7 +42,7 @@ class ResumingTask(LocalTask, Host):
 
     #: The number of attempts after which it counts as endless.
     attempts: int = 1
-    #: Its level in the tree of tasks.
+    #: Its depth in the tree of parents and children. The task that the test runs has level 1.
     level: int = 1
 
     def __post_init__(self) -> None:
@@ -50,16 +50,19 @@ class ResumingTask(LocalTask, Host):
         self._store = LocalStore(self._run_child, self.level, self.undone)
         self._spawned = self._store.spawned
         self._restarts = 0
+        # The last failed attempt, in the form in which a node describes it to a worker.
         self._previous: dict[str, Any] | None = None
         self._checkpoint: bytes | None = None
 
     def save(self, state: Any) -> None:
+        """Keep a checkpoint for the next attempt."""
         self._checkpoint = dumps(state).encode()
 
     def has_retry(self, attempt: Attempt) -> bool:
-        """Return true if a retry is left. A task without steps runs once."""
-        is_plain = state_of(attempt).steps.workflow is None and not state_of(attempt).assignment.is_in_workflow
-        return not is_plain and self._store.failures < self.new.get("retries", RETRIES)
+        """Return true if a retry is left. A task that neither has steps nor was started by another task runs once."""
+        has_reached_step = state_of(attempt).steps.workflow is not None
+        may_retry = has_reached_step or state_of(attempt).assignment.is_in_workflow
+        return may_retry and self._store.failures < self.new.get("retries", RETRIES)
 
     def open_steps(self, attempt: Attempt) -> StoppingWorkflow:
         return StoppingWorkflow(attempt, self._store, self._retry_on, has_steps=state_of(attempt).steps.are_stored)
@@ -107,6 +110,7 @@ class ResumingTask(LocalTask, Host):
             raise
 
     def _next_attempt(self, number: int) -> Attempt:
+        """Create an attempt, and give it its function and its input, as a worker would."""
         attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint)
         has_steps = bool(self._store.round.steps or self._restarts)
         # Each restart begins a new round, whose steps get new idempotency keys.
@@ -134,7 +138,7 @@ class ResumingTask(LocalTask, Host):
             raise Stuck(str(ending)) from ending.__cause__
         try:
             if ending.restart is None:
-                # Move the clock forward until one of the awaited steps can continue.
+                # `step` and `also` name the awaited steps. Move the clock forward until one of them can continue.
                 self._store.advance([ending.step, *ending.also])
             else:
                 _check_effects(attempt)

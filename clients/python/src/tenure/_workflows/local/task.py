@@ -93,8 +93,10 @@ class LocalTask:
         except (Stuck, NeedsCluster):
             raise
         except BaseException as error:
+            # The steps are undone in reverse order.
             for name, (call, new) in reversed([*self._undos.items()]):
                 self._run_after_failure(call, {"retries": UNDO_RETRIES, **new}, self._steps.get(name), is_undo=True)
+            # The hook is a description that also carries its `call`. Its input describes the failure.
             if (hook := self.new.get("on_failure")) and isinstance(error, Exception):
                 new = {"payload_text": dumps(_failure_of(self.new, error)), **hook}
                 self._run_after_failure(hook.call, new, None, is_undo=False)
@@ -104,7 +106,7 @@ class LocalTask:
         return result
 
     def status(self) -> Mapping[str, Any]:
-        """Run a child, and return its status."""
+        """Run this task as a child. Return its status as a node would report it, with a result or a failure."""
         child = {"id": "t0", "kind": self.new["kind"], "input": self.new["payload_text"]}
         child["headers"] = self.new.get("headers", {})
         try:
@@ -142,9 +144,11 @@ class LocalTask:
         )
 
     def _input(self) -> tuple[bytes, Header | None]:
+        """Return the task's input, and the header in which its submitter has named the arguments, if there is one."""
         return self.new["payload_text"].encode(), header_in(self.new.get("headers", {}), self.new["kind"])
 
     def _undoes(self) -> Mapping[str, str] | None:
+        """For an undo task, return the task and the step that it undoes."""
         return {"task": "t0", "step": self.undone["name"]} if self.undone else None
 
     def _enter(self, attempt: Attempt) -> Any:
