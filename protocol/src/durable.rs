@@ -1,8 +1,15 @@
 //! The data that a node keeps over a restart, and the batches that change it.
 //!
-//! The *image* of a snapshot is the encoded state, divided into chunks. An image that arrives from another node is
-//! *staged* chunk by chunk, and installed when it is complete. A *founder* is a node that tries to bootstrap the
-//! cluster.
+//! The state machines perform no I/O. When a node starts, its store reads everything into a `Durable`. From then on, a
+//! change such as a vote or new log entries reaches the store as a `Persist` batch. `Durable::apply` defines what a
+//! batch means, and `Durable::perform` does the same for the slower work on snapshots.
+//!
+//! The log's *base* is the entry before the first one that the node still has. For example, after the entries up to 100
+//! were compacted, the base is entry 100, and `entries` begins with 101.
+//!
+//! The *image* of a snapshot is the encoded state, divided into chunks. A snapshot is identified by `last`, the last
+//! entry that it covers, and `place` is the index of a chunk. An image that arrives from another node is *staged* chunk
+//! by chunk, and installed when it is complete. A *founder* is a node that tries to bootstrap the cluster.
 //!
 //! # Invariants
 //!
@@ -194,8 +201,9 @@ impl Durable {
             let (_, chunks) = staged.expect("an image is staged before it is installed");
             self.snapshot = Some(Snapshot { meta: (**meta).clone(), chunks });
             self.former = None;
-            let holds = self.entries.iter().any(|entry| entry.id == meta.last);
-            self.entries.retain(|entry| holds && entry.id.index > meta.last.index);
+            // The entries after the snapshot are valid only if this log agrees with the snapshot's last entry.
+            let agrees = self.entries.iter().any(|entry| entry.id == meta.last);
+            self.entries.retain(|entry| agrees && entry.id.index > meta.last.index);
             self.base = meta.last;
         }
         if let Some(base) = batch.compact_to.filter(|base| *base > self.base) {
@@ -227,10 +235,12 @@ impl Durable {
                 self.forget(last);
                 None
             }
+            // A store on disk notes the cluster version, so that an older build refuses its data. Memory needs no note.
             ImageWork::Version(_) => None,
             ImageWork::Read { to, last, place } => {
                 Some(ImageWorkDone::Read { to, last, place, found: self.chunk(last, place) })
             }
+            // `turn` numbers the transfer of the image, and is only repeated in the response.
             ImageWork::Stage { last, turn, place, chunk } => {
                 self.stage(last, place, chunk);
                 Some(ImageWorkDone::Staged { turn, place })

@@ -40,9 +40,8 @@ impl Consensus {
         if self.hear(from, append.epoch, effects) {
             let (prev, commit) = (append.prev, append.commit);
             self.take(from, append, effects);
-            // Even a rejected append tells this node which entries are committed. It gives the index of the last
-            // committed entry but not its epoch, for which 0 stands. If `prev` is committed, too, this node learns both
-            // the index and the epoch of that entry.
+            // Even a rejected append tells this node which entries are committed, and that affects its vote. `commit`
+            // is only an index, so its epoch is unknown. `prev` has an epoch, so it is noted, too, if it is committed.
             self.note_committed(LogId { epoch: Epoch(0), index: commit });
             if prev.index <= commit {
                 self.note_committed(prev);
@@ -52,9 +51,10 @@ impl Consensus {
 
     /// Notes that a leader has called `entry` committed. Epoch 0 stands for an unknown epoch.
     ///
-    /// A node that lacks this entry must not help elect a candidate that lacks it, too. Comparing the candidate's log
-    /// with its own would not show that. So it stores in `required` the epoch and the index that a log must reach to
-    /// hold the entry, and votes for no candidate whose log does not reach them (E10).
+    /// Suppose that this node's log ends at 5, and the leader calls entry 9 committed. A candidate whose log ends
+    /// at 7 is more recent than this node, so Raft's usual rule would grant it the vote, although it lacks a committed
+    /// entry. So this node stores in `required` the epoch and the index that a log must reach to hold the entry, and
+    /// votes for no candidate whose log does not reach them (E10).
     pub(super) fn note_committed(&mut self, entry: LogId) {
         let is_held = self.log.last().index >= entry.index && self.log.epoch_at(entry.index) >= Some(entry.epoch);
         if entry.index > self.commit.index && !is_held {
@@ -74,9 +74,10 @@ impl Consensus {
             return false;
         }
         self.follow(epoch, Some(from), effects);
+        // The promise runs from the time of this contact.
         self.contact = Some((self.now, from));
-        // A leader sends only to members of its configuration. So an earlier message that this node is not a member was
-        // wrong or is outdated.
+        // A leader sends only to members of its configuration. So an earlier message that this node is not a member,
+        // which `excluded_at` records, was wrong or is outdated.
         self.excluded_at = Index(0);
         // `waived` is set while the last leader is believed to be dead. A leader is evidently alive, so the election
         // timeout starts anew.
@@ -121,6 +122,7 @@ impl Consensus {
             return self
                 .fail(format!("the log of {from} conflicts with the committed entry {}", append.prev.index), effects);
         }
+        // `agreement` returns the last entry up to which the two logs can still match, judging by their epochs.
         let hint = self.log.agreement(append.prev.index, append.prev.epoch);
         let verdict = AppendVerdict::Rejected { at: append.prev.index, hint };
         self.answer(from, append, verdict, None, effects);
@@ -169,6 +171,8 @@ impl Consensus {
         after: Option<u64>,
         effects: &mut Vec<Effect>,
     ) {
+        // The leader measures the promise from `sent`, the time of the append by its own clock. `is_eager` asks it to
+        // report each commit immediately, because a client of this node waits for one.
         let (sent, promise) = (append.sent, self.profile.promise);
         let reply = AppendReply { epoch: self.hard.epoch, verdict, sent, promise, is_eager: self.is_eager };
         let after = after.max(self.hard_pending());

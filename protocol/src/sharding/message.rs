@@ -2,6 +2,12 @@
 //!
 //! A sender sends the messages for one actor in a *batch*. The host *settles* the batch when it reports what became of
 //! its messages. A *call* is a message whose sender waits for a reply, and a *cast* is one without a reply.
+//!
+//! For example, a sender has a cast and a call for the actor `cart-7`. It sends both in one `Request::DeliverWith`. The
+//! host responds with a `Response::Reply` for the call, and with `Response::Settled` for the batch. If the responses
+//! take long, the sender checks with `Request::Ask` that the host still knows the batch.
+//!
+//! Before cluster version 11, the request is `Deliver`, and `Handled` or `Interrupted` takes the place of `Settled`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +60,9 @@ pub struct Callers {
     /// The greatest depth of the calls in this batch and of those that wait behind it at the sender. A call from
     /// outside of an actor has the depth zero, and a call from a handler is one deeper than the message that is being
     /// handled.
+    ///
+    /// A host that is giving up a shard waits for the running handlers, which may themselves wait for nested calls to
+    /// that shard. The depth lets it recognise such calls and still accept them.
     pub depth: u8,
     /// The time that is left for each call of the batch, in order.
     pub timeouts: Vec<Duration>,

@@ -4,14 +4,21 @@
 //! message. That report must change nothing. So each report names the fencing token of the host's grant, and the
 //! *stamp* of the mailbox, which changes whenever its first message or the actor's state may have changed.
 //!
-//! `judge_report` first checks the sender with `admit_report`, and then applies the report's `HostWork`:
+//! `judge_report` first checks the sender with `admit_report`, and then applies the report's `HostWork`. The messages
+//! in a mailbox are called *letters*. The host of a durable actor (`SetPurpose::Actors`) can report:
 //!
-//! * `Turns` and `TurnsUnder` carry the results of the first messages (*letters*) of a durable actor's mailbox.
-//! * `Begin` announces that the host is about to run messages that an earlier host may have crashed on.
-//! * `Release` gives up the host's grant of a shard. Each turn that is still running becomes a *holdover*, which the
-//!   host may report later.
-//! * `Take` removes messages from a singleton's mailbox before the host passes them on. The replies to these calls are
-//!   stored as *owed* until a `Reply` report brings them.
+//! * `Turns` or `TurnsUnder`: it has run the first letters, and these are the results. The second variant adds the
+//!   actor type's own retry policy.
+//! * `Begin`: it is about to run letters that an earlier host may have crashed on. Counting these *takeovers* reveals a
+//!   message that kills every host.
+//! * `Release`: it gives up its shard. Each turn that is still running becomes a *holdover*, which the host may report
+//!   later although it has lost the shard.
+//!
+//! The host of a singleton reports in two stages instead:
+//!
+//! * `Take` removes letters from the mailbox before the host passes them to the singleton. In place of each reply, the
+//!   state stores the placeholder `Owed`, with the host's fencing token.
+//! * `Reply` replaces one such placeholder with the singleton's reply.
 //!
 //! # Invariants
 //!
@@ -40,26 +47,34 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> bool {
         let (actor, fence) = (&ActorId { kind: kind.clone(), key: report.key.clone() }, report.fence);
-        let Some(version) = self.admit_report(actor, session, report, changes) else { return false };
+        let Some(code_version) = self.admit_report(actor, session, report, changes) else { return false };
+
         let is_current =
             |mailbox: &Mailbox| mailbox.phase == MailboxPhase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
         // `None` if the mailbox has changed since the host read it. Only releases and replies count then.
         let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
-        // `room` is the part of the quota that the hosts of this actor type may still use.
-        let (room, quota, names_actual_quota) = (self.room_for_hosts(kind), self.quota, self.version >= Version::V11);
+
+        // A singleton's reply is checked against these. `room` is the quota that this actor type may still use.
+        let (room, quota) = (self.room_for_hosts(kind), self.quota);
+        let names_actual_quota = self.version >= Version::V11;
+
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match (kind.purpose, &report.work, mailbox) {
             (SetPurpose::Actors, HostWork::Release(running), _) => {
-                let host = Holdover { session, fence, stamp: report.stamp, version, since: self.time };
-                self.release_shard(actor, host, running, changes)
+                // Each of the `running` batches gets a copy of this holdover, with its own stamp.
+                let template =
+                    Holdover { session, fence, stamp: report.stamp, version: code_version, since: self.time };
+                self.release_shard(actor, template, running, changes)
             }
             (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => {
                 self.actors.count_takeover(actor, mailbox, fence, step)
             }
-            (SetPurpose::Actors, work, Some(_)) => work
-                .turns()
-                .is_some_and(|(turns, retry)| self.record_turns(actor, HostCode { version, retry }, turns, changes)),
+            // `turns` is `None` unless the work is `Turns` or `TurnsUnder`.
+            (SetPurpose::Actors, work, Some(_)) => work.turns().is_some_and(|(turns, retry)| {
+                self.record_turns(actor, HostCode { version: code_version, retry }, turns, changes)
+            }),
             (SetPurpose::Singleton, HostWork::Take(last), Some(_)) => {
+                // Remove the letters up to `last`. `complete` removes one letter for each reply that it is given.
                 let taken = self.actors.letters_of(actor).take(MAX_BATCH_MESSAGES).filter(|(id, _)| id <= last).count();
                 self.actors.complete(actor, std::iter::repeat_n(LetterContent::Owed(fence), taken), step);
                 true
@@ -79,6 +94,7 @@ impl State {
                 };
                 self.actors.store_singleton_reply(*id, fence, content, step)
             }
+            // The stamp is outdated, or the work does not fit this sort of actor.
             _ => false,
         }
     }
@@ -93,6 +109,7 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Option<u32> {
         let Some(&holdover) = self.actors.holdovers.turns.get(actor) else {
+            // This is the usual case: the report must come from the present holder of the actor's shard.
             let (host, grant) = self.rights.shards.holder(&actor.kind, actor.shard())?;
             let is_holder = (host.session, grant.fence) == (session, report.fence);
             return (is_holder || is_on(Bug::CommitsWithoutFence)).then_some(host.version);
@@ -129,7 +146,7 @@ impl Actors {
             (0, _) => self.set_mailbox(actor, Mailbox { takeovers: (1, fence), ..mailbox }),
             (count, _) => {
                 // This is at least the second takeover. Any message of the batch may be the one that crashes its hosts,
-                // so these messages are delivered one by one.
+                // so the letters up to the batch's last one (`singly_through`) are delivered one by one.
                 let singly_through = self.last_of_first(actor, MAX_BATCH_MESSAGES);
                 self.set_mailbox(actor, Mailbox { takeovers: (count + 1, fence), singly_through, ..mailbox });
             }

@@ -77,6 +77,7 @@ impl State {
     /// visits.
     pub(crate) fn stuck_actors(&self, prefix: &str) -> impl Iterator<Item = Option<StuckActor>> {
         // First come the reports from the hosts of singletons and sharded actors. They name no key.
+        // `reports` lists the entries of `failed_starts` for one purpose. They are sorted by purpose, then by name.
         let reports = move |purpose, cause: fn(String) -> StuckCause| {
             let later = self.actors.failed_starts.range(SetId::new(purpose, prefix)..);
             later.take_while(move |(set, _)| set.purpose == purpose && set.name.starts_with(prefix)).map(
@@ -111,6 +112,7 @@ impl State {
     /// each shard. A mailbox that is handled gets a new stamp and moves to the back, so a stuck one stays at the front.
     fn waiting_for_code(&self, kind: &SetId) -> Option<StuckActor> {
         let set = self.rights.shards.sets().get(kind)?;
+        // Each host declares the version of its code, and can read states up to that version.
         let hosted = set.members.iter().map(|member| member.version).max()?;
         // `ready` has the keys of the actors with messages to handle, sorted by kind, shard and stamp.
         let oldest = |shard| {
@@ -122,6 +124,7 @@ impl State {
             let stored = self.actors.states.get(&actor)?.version;
             // The actor is not stuck if its first message (*letter*) is a call. A call does not wait for newer code: it
             // fails, and its caller gets the failure.
+            // `letters_of` yields each letter after its position in the mailbox.
             let needs_newer_host = stored > hosted && !self.actors.letters_of(&actor).next()?.1.message.is_call;
             (needs_newer_host && !self.actors.holdovers.turns.contains_key(&actor))
                 .then_some(StuckActor { actor, cause: StuckCause::NewerState { stored, hosted } })
@@ -130,22 +133,25 @@ impl State {
 }
 
 impl Actors {
-    pub(super) fn set_failed_start(&mut self, singleton: &SetId, start: Option<FailedStart>) {
-        if let Some(old) = self.failed_starts.remove(singleton) {
-            self.deadlines.remove(&(old.until, DueRecord::FailedStart(singleton.clone())));
+    /// Replaces or removes the report about a singleton or a kind of sharded actor, and the deadline for its expiry.
+    pub(super) fn set_failed_start(&mut self, set: &SetId, report: Option<FailedStart>) {
+        if let Some(old) = self.failed_starts.remove(set) {
+            self.deadlines.remove(&(old.until, DueRecord::FailedStart(set.clone())));
         }
-        if let Some(new) = start {
-            self.deadlines.insert((new.until, DueRecord::FailedStart(singleton.clone())));
-            self.failed_starts.insert(singleton, new);
+        if let Some(new) = report {
+            self.deadlines.insert((new.until, DueRecord::FailedStart(set.clone())));
+            self.failed_starts.insert(set, new);
         }
     }
 
     /// Returns an actor of this kind whose first message keeps failing. `letters_of` lists the messages of a mailbox.
     fn failing_in(&self, kind: &SetId) -> Option<StuckActor> {
         let actor = self.failing.get_next(&ActorId::durable(kind.name.clone(), "")).filter(|it| it.kind == *kind)?;
-        // If the cluster has refused the message's last turn for exceeding a limit, the message's note has the reason.
-        let first = self.notes.id_at(self.letters_of(actor).next()?.0);
-        let refusal = self.notes.rows.get(&first).and_then(|note| note.refusal.clone());
+        let (first_position, _) = self.letters_of(actor).next()?;
+        let first_id = self.notes.id_at(first_position);
+        // A *note* has further facts about a message. If the cluster has refused the message's last turn for exceeding
+        // a limit, the note has the reason.
+        let refusal = self.notes.rows.get(&first_id).and_then(|note| note.refusal.clone());
         Some(StuckActor { actor: actor.clone(), cause: StuckCause::Failing(self.mailboxes[actor].failures, refusal) })
     }
 }
@@ -155,12 +161,12 @@ impl Row for FailedStart {
 
     const TAG: Tag = Tag::FailedStart;
 
-    fn weight(&self, singleton: &SetId) -> u64 {
-        RECORD_BYTES + (singleton.name.len() + self.why.len()) as u64
+    fn weight(&self, set: &SetId) -> u64 {
+        RECORD_BYTES + (set.name.len() + self.why.len()) as u64
     }
 
-    fn name<'a>(&'a self, singleton: &'a Self::Key) -> Option<&'a str> {
-        Some(&singleton.name)
+    fn name<'a>(&'a self, set: &'a Self::Key) -> Option<&'a str> {
+        Some(&set.name)
     }
 }
 

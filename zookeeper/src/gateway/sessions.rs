@@ -42,7 +42,8 @@ impl Gateway {
         let wanted = Duration::from_millis(hello.timeout_ms.max(0).cast_unsigned().into());
         let timeout = wanted.min(self.config.max_timeout).max(self.config.min_timeout);
         let resumes = (hello.session != 0).then(|| SessionId(hello.session.cast_unsigned()));
-        // A new session keeps the password that the connection has already. A resumed one must present its own.
+        // Each connection is opened with a password for the session that it may create. A client that resumes a session
+        // presents that session's password instead.
         if resumes.is_some() {
             connection.password = hello.password;
         }
@@ -62,7 +63,8 @@ impl Gateway {
             self.refuse_if_client_is_ahead(&hello)?;
         }
 
-        // Open or resume the session in the cluster. The handshake continues in `on_connected`.
+        // Open or resume the session in the cluster. The handshake continues in `on_connected`. The time limit of the call
+        // is two thirds of the session's timeout.
         let label = format!("zookeeper {}", connection.peer);
         let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
         connection.phase = ConnectionPhase::Calling(ClusterCall::Connect(hello, timeout, self.now));
@@ -145,8 +147,11 @@ impl Gateway {
         }
     }
 
-    /// Sends a write to the cluster for a connection. The call remembers the last request that had arrived by then,
-    /// because its response also helps to prove that the gateway's copy of the tree is new enough for such requests.
+    /// Sends a write to the cluster for a connection.
+    ///
+    /// The write also serves the reads that have arrived before it: once the gateway's copy of the tree has reached the
+    /// write's revision, the copy is new enough for them. So the call carries `freshness.last()`, which identifies the
+    /// last request that has arrived so far.
     pub(super) fn call_for(&mut self, id: ConnectionId, operation: TreeOperation, timeout: Duration) {
         self.call(
             CallReason::Connection(id, self.freshness.last()),
@@ -177,7 +182,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Refuses a client that has seen a newer tree than this node has.
+    /// Refuses a client that has seen a newer tree than this node has. A *zxid* is ZooKeeper's name for a revision.
     fn refuse_if_client_is_ahead(&self, hello: &ConnectRequest) -> Result<(), HangUp> {
         let (seen, ours) = (hello.last_zxid, self.znodes.tree.revision().0.cast_signed());
         if seen <= ours {
@@ -201,6 +206,7 @@ fn welcome(connection: &mut GatewayConnection, hello: ConnectRequest, session: G
         timeout_ms: i32::try_from(session.lease.timeout().as_millis()).unwrap_or(i32::MAX),
         session: session.id.0.cast_signed(),
         password: connection.password,
+        // Old clients leave this field out of their hello, and the welcome then leaves it out, too.
         read_only: hello.read_only.map(|_| session.current.is_none()),
     };
     welcome.encode(&mut connection.out);

@@ -4,17 +4,27 @@
 //! and `check` decides whether a worker fits. The second part, from `offered_labels` on, lets the master find
 //! candidates when there are too many queues or workers to try every pair.
 //!
-//! The queues are sorted by their requirements, so all queues with the same *prefix*, a kind and a first label, are
-//! adjacent. The master can search in two directions:
+//! # Finding the queues of a worker
 //!
-//! * From workers to queues. Suppose that a worker offers the kind `resize` and the label `zone=a`. `beginnings`
-//!   returns its prefixes, which include (`resize`, no label) and (`resize`, `zone=a`). `visit` returns the queues of
-//!   one prefix, so the queues for `zone=b` are never visited.
-//! * From queues to workers. `searched` returns one queue's requirements for each prefix. The master indexes the
-//!   workers by their `offered_labels`, and looks up the `searched_labels` of the requirements in that index.
+//! Suppose that there are 10,000 queues of the kind `resize`, each for another value of the label `zone`, and that a
+//! worker with `zone=a` has a free slot. The master should look only at the queues that this worker might serve.
 //!
-//! Thousands of queues may be *alike*, which means that they differ only in their tenant or job. Such queues are
-//! adjacent, and form a *run*. `visit` returns only a part of a long run.
+//! The queues are sorted by kind and then by labels. A queue's *prefix* is its kind and its first label, the one whose
+//! name sorts first. (It is unrelated to the prefix of a token.) All queues with one prefix are adjacent. A worker must
+//! have every label of a task, and so also the first one. It can therefore serve only a few prefixes, here (`resize`,
+//! no label) and (`resize`, `zone=a`). Further labels are left to `check`.
+//!
+//! 1. `beginnings` returns the prefixes that some workers can serve.
+//! 2. `visit` returns the queues of one prefix.
+//!
+//! Even one prefix can have thousands of queues that are *alike*: they differ only in their tenant or job. Such queues
+//! are adjacent, and form a *run*. To bound its work, `visit` returns only some tenants of a long run, and its caller
+//! lets the tenants take turns.
+//!
+//! # Finding the workers of a queue
+//!
+//! For the opposite direction, the master indexes the workers by their `offered_labels`. `searched` returns the
+//! requirements of one queue for each prefix, and the master looks up their `searched_labels` in that index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -157,9 +167,10 @@ impl Requirements {
 
     /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
     pub fn offered_labels(offer: &WorkerOffer) -> impl Iterator<Item = (&str, &str)> {
-        // `label_group` returns a label unchanged, unless its name begins with `tenure.`. An offer has such labels as
-        // fields, so one placeholder, `OWN_LABELS`, stands for all of them, and every worker is listed under it. A
-        // worker's name (`offer.label`) counts as the label `name`.
+        // Tenure's own labels, whose names begin with `tenure.`, are fields of an offer and not among its `labels`.
+        // So the search does not distinguish them: `label_group` maps them all to the placeholder `OWN_LABELS`, which
+        // every worker is taken to have. It leaves other labels unchanged.
+        // A worker's name (`offer.label`) counts as the label `name`.
         offer.labels.iter().map(label_group).chain([("name", offer.label.as_str()), OWN_LABELS])
     }
 
@@ -175,8 +186,8 @@ impl Requirements {
     pub fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
         let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
         std::iter::successors(first, move |requirements| {
-            // A value with a NUL appended is the smallest string after that value, so the search skips all other
-            // entries with this label. After an entry without labels, the empty label sorts before every real one.
+            // Jump to the next prefix. After the first label `zone=a`, seek `zone=a\0`, the smallest label that sorts
+            // after it. After a queue without labels, seek a label with an empty name, which precedes every real one.
             let next_label =
                 requirements.labels.first_key_value().map(|(name, value)| (name.clone(), format!("{value}\0")));
             seek(Self {
@@ -233,6 +244,8 @@ impl Requirements {
             let from_tenant = Self { tenant: tenant.to_owned(), ..run_start.clone() };
             let later = list(from_tenant.clone()).take_while(|(requirements, _)| requirements.is_like(&run_start));
             let earlier = list(run_start.clone()).take_while(|(requirements, _)| **requirements < from_tenant);
+
+            // Stop after `TENANTS_VISITED` tenants. A tenant can have several adjacent entries, such as one per job.
             let (mut tenant_count, mut previous_tenant) = (0, None);
             let is_within_limit = |&(requirements, _): &(&'a Self, T)| {
                 let is_new_tenant = previous_tenant.replace(&requirements.tenant) != Some(&requirements.tenant);
@@ -240,7 +253,8 @@ impl Requirements {
                 tenant_count <= Self::TENANTS_VISITED
             };
             visited.extend(later.chain(earlier).take_while(is_within_limit).map(|(_, entry)| entry));
-            // This name sorts after the name of every real tenant, so the search continues after the whole run.
+
+            // Continue after the whole run, by seeking a tenant whose name sorts after every real one.
             first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..run_start };
         }
         visited
@@ -253,6 +267,7 @@ impl Requirements {
         prefix: RequirementsPrefix<'_>,
         taken: &mut Vec<T>,
     ) -> Option<&'a Self> {
+        // `run_start` is the index in `taken` at which the present run begins.
         let (mut last, mut run_start) = (None, 0);
         for (requirements, entry) in list.take_while(|(requirements, _)| requirements.begins_with(prefix)) {
             let continues_run = last.replace(requirements).is_some_and(|last| last.is_like(requirements));

@@ -54,8 +54,9 @@ class _Codec(NamedTuple):
 class Objects:
     """The application's objects in an encoded value.
 
-    :func:`with_objects` collects them, so that a caller can tell the worker where its arguments do not match its own
-    annotations (see :mod:`.claims`).
+    :func:`with_objects` collects them while a value is encoded. The caller can then check them against its annotations,
+    for example to find a dataclass whose ``int`` field holds a string, and tell the worker that the mismatch was there
+    from the start (see :mod:`.claims`).
     """
 
     def __init__(self) -> None:
@@ -265,8 +266,9 @@ def _to_json(value: Any, is_exact: bool) -> Any:
             _note_members(value)
             value = {as_builtin(key): item for key, item in value.items()}
         # A dictionary becomes a tagged list of pairs if it could be mistaken for a tagged value, or if a JSON object
-        # cannot hold its keys.
-        if TAG in value or not (has_text_keys or (not is_exact and _has_json_keys(value))):
+        # cannot hold its keys. JSON turns a key such as `1` into a string, which is acceptable only outside exact mode,
+        # and only if no two keys become equal.
+        if TAG in value or (not has_text_keys and (is_exact or not _has_json_keys(value))):
             return _tagged("dict", [list(item) for item in value.items()])
         return {key: _to_json(item, is_exact) for key, item in value.items()}
     if cls is Exact:
@@ -300,7 +302,9 @@ def _has_json_keys(value: dict[Any, Any]) -> bool:
 
 
 def _object_to_json(value: Any) -> dict[str, Any]:
+    """Return the tagged form of a dataclass, a subclass of a class with a codec, a model, an array or a table."""
     cls = type(value)
+    # The codec of the nearest base class. A dataclass uses it only if its own attributes cannot be encoded.
     base = next((_BY_CLASS[base] for base in cls.__mro__ if base in _BY_CLASS), None)
     if dataclasses.is_dataclass(cls):
         try:
@@ -320,6 +324,12 @@ def _object_to_json(value: Any) -> dict[str, Any]:
 
 
 def _model_to_json(model: Any) -> dict[str, Any]:
+    """Return the tagged form of a model, in the first of three encodings that works.
+
+    1. Its *state*: the values of its fields and private attributes, encoded by this module, and its set fields.
+    2. The JSON text that pydantic makes of the whole model, provided that it restores every field unchanged.
+    3. A mixture: the state without the fields that this module cannot encode, and pydantic's JSON for those fields.
+    """
     try:
         state = models.state_of(model)
         return _note_instance(type(model), state["fields"], _tagged("tenure:model", [_sent_name(type(model)), state]))
@@ -328,6 +338,7 @@ def _model_to_json(model: Any) -> dict[str, Any]:
         if (objects := _OBJECTS.get()) is not None:
             objects.add(model)
         if (text := models.json_of(model)) is None:
+            # Pydantic's JSON would change a field, for example mask a secret, so only the mixture is left.
             return _tagged("tenure:model-fields", [_sent_name(type(model)), *models.split_state_of(model, to_json)])
         name, set_fields = _sent_name(type(model)), models.set_fields_of(model)
         # Release 0.9.0 unpacks the value into exactly two parts, the name and the text, so the set fields cannot be a
@@ -343,6 +354,7 @@ def _note_instance(cls: type, attributes: dict[str, Any], form: dict[str, Any]) 
 
 
 def _note_members(values: Iterable[Any]) -> None:
+    """Record the values that are members of enums for :func:`with_objects`."""
     if (objects := _OBJECTS.get()) is not None:
         objects.members.update({id(it): it for it in values if isinstance(it, Enum)})
 

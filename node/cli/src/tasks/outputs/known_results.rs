@@ -1,4 +1,4 @@
-//! Tells the files that commands have returned into a directory from the user's own work.
+//! Recognises the local files that commands have returned, as opposed to files with the user's own work.
 //!
 //! Suppose that a command has returned `out.csv`, and a later command returns another `out.csv`. If the local file is
 //! still what the first command wrote, it may be overwritten without a backup. If the user has edited it meanwhile, it
@@ -6,8 +6,12 @@
 //! hashes of their content. Such an unedited returned file is called a *result* here.
 //!
 //! A command can also change a file that it was sent, for example to format it. What it returns then contains the
-//! user's work, too. So the content alone is not enough: a result is known only together with the version of the file
-//! that its command was sent (`SentVersion`).
+//! user's work, too. Suppose that one command has formatted the user's version A of `main.c`, and a slower command was
+//! sent an older version B. The second result lacks the edits in A, so it must not simply replace the first. So a
+//! result is known only together with the version of the file that its command was sent (`SentVersion`).
+//!
+//! `contains` decides whether a returned file may replace a local one. `is_from` serves another question: whether a
+//! file that has appeared in a sent directory is a new source, or only a result of the same schedule or job.
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
@@ -19,8 +23,9 @@ use sdk::handler::tarball::SentVersion;
 use super::NAMES_MAX;
 use super::receipts::{Receipt, Receipts, Series};
 
-/// The hashes of the name, the content and the sent version of each result. A result of a schedule or a job has a
-/// second hash, with that schedule or job (its `Series`) in place of the sent version.
+/// The results in one directory. To save memory, each is stored only as a hash of its name, its content and its sent
+/// version, which `contains` looks up. A result of a schedule or a job has a second hash for `is_from`, with that
+/// schedule or job (its `Series`) in place of the sent version.
 #[derive(Default)]
 pub(super) struct KnownResults {
     /// The path of one of the directory's receipt files (see `receipts.rs`). The others are found from it.
@@ -68,6 +73,7 @@ impl KnownResults {
     }
 }
 
+/// Returns the one or two hashes of each file in a receipt that was really written to the directory.
 fn hashes(receipt: &Receipt, hasher: &RandomState) -> Vec<u64> {
     let mut all = Vec::new();
     for file in receipt.files.iter().filter(|file| file.is_written) {

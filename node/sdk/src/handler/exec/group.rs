@@ -42,7 +42,8 @@ pub(super) struct ProcessGroup {
     /// * `ended()` waits for the child alone.
     /// * `runs()` is true if any of the processes may still run, and `member()` returns one that is known to run.
     /// * `kill()` kills them all, and returns true if some may not have ended yet.
-    /// * `mark()` is a number that all of them inherit, and by which they can be found.
+    /// * `mark()` is a number that all of them inherit, and by which they can be found. Only a command that holds
+    ///   resources has one.
     pub(super) leader: GroupLeader,
     pub(super) background: Background,
     /// The working directory. If it is temporary, it exists as long as the group.
@@ -62,12 +63,14 @@ pub(super) enum Background {
     Awaited,
 }
 
-/// The input of a command, and the receivers of its output and its usage.
+/// The input of a command, and the receivers of its output and its usage. The last three fields are for the code that
+/// starts the command, and this file does not read them.
 pub(super) struct Io {
     pub(super) input: Vec<u8>,
     /// The buffers that capture stdout and stderr for the result.
     pub(super) written: Written,
     pub(super) log: AttemptLog,
+    /// Measures the command's usage, and notices when it exceeds its memory limit.
     pub(super) meter: PeakUsage,
     /// True if the task has requested any resources.
     pub(super) has_resources: bool,
@@ -108,7 +111,8 @@ impl ProcessGroup {
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(OutputStream::Stdout), log_of(OutputStream::Stderr));
-        // A client that reads only stdout and stderr must also see the note about a missing directory.
+        // If the command's directory is missing and was replaced, the log has a note about that. A client that reads
+        // only stdout and stderr must see the note, too, so it is put in front of stderr.
         let note = self.place.note.as_deref().filter(|_| self.is_split).unwrap_or_default();
         let stdout = written.stdout.read(&mut outputs.stdout, &stdout_log, &self.leader);
         let stderr = written.stderr.read(note.as_bytes().chain(&mut outputs.stderr), &stderr_log, &self.leader);
@@ -143,8 +147,9 @@ impl ProcessGroup {
             log.write(format!("[tenure: {removal}]\n").as_bytes()).await;
         }
 
-        // Build the result.
+        // Build the result. `status` is the child's exit code and the signal that has ended it.
         let status = self.leader.status()?;
+        // If a temporary directory has replaced a missing one, the files that the command has left there are lost.
         if let Some(loss) = self.place.lost_files_warning().await {
             log.write(loss.as_bytes()).await;
             // The warning goes to stderr only if the exit code is 0. The last line of a failed command's stderr is the
@@ -235,6 +240,7 @@ impl ProcessGroup {
         // Check before sending the signal, because a killed process may disappear immediately.
         let has_killed = !all_exited && self.has_leftovers();
         let cut = Cut { filter_killed: !all_exited && self.awaits_filter(), ..*open.borrow() };
+        // The first `kill` sends the signal. If some processes may have survived it, the second repeats it and waits.
         if self.background != Background::Kept && self.leader.kill() {
             self.kill(open).await;
         }

@@ -5,7 +5,9 @@
 //! `Admitted` and waits for a worker, and when a worker takes it, it is `Running`.
 //!
 //! A task that is first in a line but cannot start would block all tasks behind it. The stages from `Paused` onwards
-//! move such a task out of the way, each for a different obstacle.
+//! move such a task out of the way, each for a different obstacle. For example, suppose that our task also names the
+//! limit `db`, which is exhausted when the task reaches the front at `api`. The task is then `Behind` the limit `db`,
+//! and others use `api` meanwhile. When it is first at `db`, it is `Collecting`, and waits in both lines again.
 //!
 //! A task may also have a `one_per` *key*, such as `customer-7`: of all tasks with that key, only one runs at a time.
 //! Each key has a line of its own.
@@ -33,10 +35,12 @@ pub(crate) struct LimitedTask {
     pub(in crate::tasks) one_per: Option<Arc<str>>,
     pub(in crate::tasks) priority: i32,
     pub(in crate::tasks) stage: PermitStage,
-    /// Its position in the lines. A snapshot image stores it next to this record.
+    /// Its position in the lines, which consists of a priority and a turn. A snapshot image stores it next to this
+    /// record.
     #[serde(skip)]
     pub(in crate::tasks) seat: Option<PermitSeat>,
-    /// The kind, the labels and the resources of the task, from its record.
+    /// What the task needs of a worker: only its kind, labels and resources, from its record. Tasks with the same need
+    /// share this value, and are `Paused` together if no worker can run them.
     #[serde(skip)]
     pub(super) need: Arc<Requirements>,
     /// The submitter of the task, from its record.
@@ -88,15 +92,16 @@ pub(crate) enum PermitStage {
     Admitted,
     /// A worker has it, or its attempt is stopping.
     Running,
-    /// It is dead, closing, or a finished member of a job. Its limits are kept for a replay, its undo tasks or a retry.
+    /// It has finished and takes no permits. The record stays because later tasks need the same limits: the replay of a
+    /// dead task, the undo tasks of a closing task, or the retry of a job's member.
     Dead,
     /// It could have its permits, but its kind is paused or no worker can run it. It is in no line until that changes.
     Paused,
     /// It could have its permits, but its job already runs as many members as it may. It has left the lines of its
     /// limits, and waits only in the line of its key.
     Parked,
-    /// It was admitted but found no worker, so it leaves its permits to other tasks until it finds one. It keeps its
-    /// key.
+    /// It was admitted, but all suitable workers are busy. Its permits would lie idle, so it leaves them to other tasks
+    /// until it finds a worker. It keeps its `one_per` key.
     Standby,
     /// It has several limits, and the one with this index in `names` has no permit for it. It waits only in that
     /// limit's line, so that it does not block the lines of the others.
@@ -129,6 +134,7 @@ impl LimitedTask {
     /// Fills in the fields that come from the task's record. `is_fresh` is true if the task waits for its first
     /// attempt.
     pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
+        // Split the requirements: `self.need` gets only the parts that many tasks share, and the rest go into fields.
         let time_limit = need.time_limit(spec);
         let Requirements { kind, labels, resources, submitter, tenant, job, depth, is_last_try, .. } = need;
         self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
