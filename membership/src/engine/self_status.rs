@@ -1,11 +1,22 @@
 //! The status of this node in the cluster: joined, alone, declared down, left, or duplicated.
 //!
-//! A node is *duplicated* if two processes use its id, for example because one runs on a copy of its data directory. A
-//! node that the others have declared down *renews* its identity and joins again. The *relays* are the voters (see
-//! `relay`), and the *neighbours* are the sample of members that this node probes (see `neighbours`).
+//! The gossip `Engine` calls these handlers when the status changes. Suppose that a node starts, and later freezes for
+//! a minute:
 //!
-//! Two flags describe the status. `is_joined` is true if an active member knows this node under its present identity,
-//! and `is_connected` is what the application was told last. They differ after a renewal, which clears only the first.
+//! 1. It contacts other nodes until an active member knows it (`on_joined`). `rejoin_at` is the time of the next such
+//!    attempt.
+//! 2. While it is frozen, the others declare it down. When it learns that, it *renews* its identity, so that it counts
+//!    as a new member, and joins again (`on_renewed`).
+//! 3. At its shutdown, it tells the others that it leaves (`on_leave`).
+//!
+//! `is_joined` is true if an active member knows this node under its present identity, and `is_connected` is what the
+//! application was told last. They differ after a renewal, which clears only the first.
+//!
+//! A node is *duplicated* if two processes use its id, for example because one runs on a copy of its data directory.
+//! The last three functions detect that.
+//!
+//! The *neighbours* are the sample of members that this node probes. The *relays* are the voters, which a worker can
+//! reach even if a firewall separates it from other workers.
 //!
 //! foca, the SWIM library, does no I/O. A call of it puts packets into `outbox`, and `flush` then sends them.
 //!
@@ -124,19 +135,20 @@ impl Engine {
     /// Returns true for an identity of this node that is greater than the present one. Identities are ordered by their
     /// incarnation and then by their number of renewals. So a greater one belongs to a later process of the node, or to
     /// a process on a copy of its data directory.
-    pub(super) fn is_duplicate_identity(&self, name: &Identity) -> bool {
-        name.node == self.me().node && name > self.me()
+    pub(super) fn is_duplicate_identity(&self, identity: &Identity) -> bool {
+        identity.node == self.me().node && identity > self.me()
     }
 
-    /// Returns true for another process with this node's identity, and for a later process of an alive member at
-    /// another address.
-    pub(super) fn is_unwelcome(&self, name: &Identity) -> bool {
+    /// Returns true if the messages of this identity must be ignored, because it may run on a copy of a data directory.
+    /// That applies to another process of this node, and to a later process of a member that is still alive elsewhere.
+    pub(super) fn is_unwelcome(&self, identity: &Identity) -> bool {
+        // `addr` is the address for gossip, and `link` is the address for links.
         let is_copy = |peer: &MemberRecord| {
             peer.state == MemberState::Alive
-                && name.incarnation > peer.id.incarnation
-                && (name.addr, name.link) != (peer.id.addr, peer.id.link)
+                && identity.incarnation > peer.id.incarnation
+                && (identity.addr, identity.link) != (peer.id.addr, peer.id.link)
         };
-        self.is_duplicate_identity(name) || self.peers.get(name.node).is_some_and(is_copy)
+        self.is_duplicate_identity(identity) || self.peers.get(identity.node).is_some_and(is_copy)
     }
 }
 

@@ -4,14 +4,16 @@
 //! and deleted. The modules here carry out its effects and serve readers: [`driver`] runs the machine, and [`requests`]
 //! performs its requests. The [`history`] has a replication of its own (O7 in `docs/internals/rules.md`).
 //!
-//! Despite its name, `OutputStore` is this node's own directory of files. The shared output store is `Store`.
+//! For example, a command prints a large output. This node writes it to its own directory of files, which is the
+//! `OutputStore`, despite that name. The machine then asks for a second copy, and the code here sends it to another
+//! voter or to the shared output store, which is `Store`.
 //!
 //! `Files` is the shared object on which the submodules implement their methods. This file has its start and the common
 //! helpers. Three of its methods in `driver` reach the state machine: `machine()` locks it for a query, `step` gives it
 //! an input, and `call` gives it an input and waits for the reply.
 //!
-//! Other processes send their requests over the `exchange`, the connections for files. A `FileId` is the name of a
-//! file, and a `FileRef` adds its length and its hash.
+//! `peers` is this node's view of the other nodes. Their requests arrive over its `exchange`, the connections for
+//! files. A `FileId` is the name of a file, and a `FileRef` adds its length and its hash.
 
 mod claims;
 mod driver;
@@ -69,11 +71,12 @@ pub(crate) struct Files {
     history: ClusterHistory,
     archive: ArchiveHandle,
     peers: Peers,
+    /// The current master, and this node's role in the log.
     mastership: watch::Receiver<KnownMaster>,
     runtime: Handle,
     /// Limits the number of threads that block on the disk.
     disk_calls: Arc<Semaphore>,
-    /// Limits the parts from other nodes that wait for the disk, so that they leave threads for readers.
+    /// Limits the chunks of incoming files that wait for the disk, so that they leave threads for readers.
     incoming_writes: Semaphore,
     /// A local mutex for each upload that this node is fetching, so that concurrent attempts fetch it only once. It is
     /// unrelated to the claims of sessions.
@@ -105,6 +108,7 @@ impl Files {
         files.serve();
         files.runtime.spawn_blocking(OutputStore::remove_abandoned);
         thread.spawn("the replication of files", files.clone().drive(effects));
+        // A new voter counts as ready only once it has received its copies of the files.
         thread.spawn("the first files of a voter", files.clone().await_first_files());
         thread.spawn("the filling of the history", files.history.clone().run());
         // `conditions` lets a test control this process from outside.
@@ -153,6 +157,7 @@ impl Files {
 
     /// Returns the current fault of the output store, or `None` if it works or is not configured.
     pub(crate) fn store_fault(&self) -> Option<StoreFault> {
+        // The store works, but is probably not shared, if the other voters do not see what this node has put there.
         let is_unshared = self.machine().is_store_unshared(self.driver.now());
         self.store.as_ref()?.fault().or(is_unshared.then_some(StoreFault::Unshared))
     }
@@ -166,8 +171,10 @@ impl Files {
     /// heartbeats, so they pass all work to the runtime of the files.
     fn serve(self: &Arc<Self>) {
         let Some(exchange) = &self.peers.exchange else { return };
+        // Readers ask for the stored outputs of any node.
         let weak = Arc::downgrade(self);
         exchange.serve_stored(move |holder, question| ask_stored(weak.clone(), holder, question));
+        // Other nodes send files, or ask about them.
         let weak = Arc::downgrade(self);
         exchange.serve_files(move |caller, question| {
             let answer = delegate(weak.clone(), move |files| async move { files.answer(caller, question).await });

@@ -16,7 +16,18 @@
 //!
 //! The one shortcut is `on_submitting`, which grants a new task in the same entry that records it.
 //!
-//! Throughout the file, `now` is this node's clock, and `time` is cluster time.
+//! Throughout the file, `now` is this node's clock, and `time` is cluster time. An attempt is identified by its task
+//! and its fencing token (`Fence`). To *take back* an attempt is to propose the end of its grant, a `Release`.
+//!
+//! # Features that interrupt the cycle
+//!
+//! Other modules implement these features, and this file only calls them at the right moments:
+//!
+//! * **Earmarks.** A task that needs eight GPUs would starve if small tasks took each GPU that becomes free. So a
+//!   worker sets free resources aside for it. The earmark is *complete* when it has collected them all.
+//! * **Faults.** A fault records that tasks of one sort keep failing at a worker or a GPU, so that they go elsewhere.
+//! * **Suspects.** A task that may have killed its workers begins its next attempt in isolation, which is its *trial*.
+//! * **Passing over.** A task that has the permits of its limits but finds no worker leaves them to other tasks.
 //!
 //! # Invariants
 //!
@@ -154,6 +165,7 @@ impl Master {
             next_expiry: view.next_expiry,
             expire_after: now,
             renew_at: None,
+            // `stretch` is a factor that lengthens the period in a large cluster.
             here_at: now + profile.renewal * stretch(view.nodes.len()),
             upkeep_at: now + profile.renewal,
             hold_until: now,
@@ -173,6 +185,8 @@ impl Master {
         master.live_tasks.take_over(view.returned);
 
         // Take over the workers, and the failures that earlier masters have recorded in their offers.
+        // The delay before a lost task moves to another worker depends on the number of nodes, which excludes external
+        // (`outside`) workers.
         master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
             // In older cluster versions, a report of failures does not name its job or tenant (its scope). It is then
@@ -184,6 +198,7 @@ impl Master {
                 let submitter = session.offer.failing_submitter.clone();
                 master.faults.inherit(session.node, FaultReport { failing: *failing, scope, submitter }, view.time);
             }
+            // Register the session and its worker.
             master.open(session);
         }
 
@@ -198,7 +213,7 @@ impl Master {
         for task in view.tasks {
             let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
-                master.hold(&task, &grant, None);
+                master.hold(&task, &grant, /* reserved */ None);
             }
             master.faults.recall(&task, view.time);
             master.live_tasks.insert(task, view.time);
@@ -225,6 +240,7 @@ impl Master {
             ToMaster::Renew { epoch, session, held, seen, sent } if epoch == self.epoch => {
                 self.on_renew(now, &WorkerReport { node, incarnation, held, sent }, session, seen, effects);
             }
+            // These were meant for the master of another epoch.
             ToMaster::Hello { .. } | ToMaster::Renew { .. } => {}
             ToMaster::Finish { task, fence, outcome } => {
                 let outcome = outcome.for_version(self.live_tasks.version());
@@ -250,6 +266,7 @@ impl Master {
         effects: &mut Effects,
     ) {
         self.clock.observe(now, time);
+        // The entry may have changed which tasks hold permits, so `propose_passing_over` must look again.
         self.passed_over.is_current = false;
         // Replace the queues of the tasks without an attempt. The call returns true if a pause or the cluster version
         // has changed.
@@ -266,7 +283,7 @@ impl Master {
     /// even if there are no grants.
     pub(super) fn on_submitting(&mut self, now: Nanos, mut incoming: Vec<IncomingTask>, effects: &mut Effects) {
         let mut commands = Vec::new();
-        // A repeated request is in the entry twice and counts once.
+        // A repeated request is in the entry twice and counts once. Strictly ascending tickets have no duplicates.
         if !incoming.is_sorted_by(|task, next| task.ticket < next.ticket) {
             let mut seen = BTreeSet::new();
             incoming.retain(|task| seen.insert(task.ticket));
@@ -276,6 +293,8 @@ impl Master {
         // The number of grants in flight is limited, so prefer the tasks with the highest priority.
         incoming.sort_by_key(|task| Reverse(task.priority));
         incoming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
+
+        // Choose the workers. Each grant takes a slot in its worker's ledger, under its ticket.
         if now >= self.hold_until {
             let time = self.clock.time(now);
             self.workers.refresh(time);
@@ -284,6 +303,7 @@ impl Master {
             for (index, node, session) in placements {
                 let (ticket, requirements) =
                     (incoming[index].ticket, std::mem::take(&mut incoming[index].requirements));
+                // If such tasks have been failing at this worker, the grant may count as a probe of it.
                 self.faults.on_placed(&requirements, None, node.into(), &[], time);
                 self.tickets.insert(ticket, node);
                 let holding = LedgerEntry::new(LedgerStage::Expected, None, requirements, time);
@@ -307,7 +327,8 @@ impl Master {
         self.releasing.forget_proposals();
         self.expire_after = now;
 
-        // Forget the grants in flight. Their slots become free, and their tasks return to the queues.
+        // Forget the grants in flight. They stop counting against their jobs, their slots become free, and their tasks
+        // return to the queues.
         self.tickets.clear();
         self.live_tasks.members.starting.clear();
         let time = self.clock.time(now);
@@ -383,15 +404,18 @@ impl Master {
             ClusterChange::Submitted(_) | ClusterChange::Job(_) => self.needs_placement = true,
             // The plan or the limits of the task have stopped holding it back.
             ClusterChange::Due(task) => {
+                // If the task has earmarks that were kept while it waited for permits, they are ordinary ones again.
                 self.workers.set_lacks_permits(task, false);
                 self.needs_placement = true;
             }
             ClusterChange::Assigned(task) => {
                 self.on_assigned(*task, effects);
+                // One grant fewer is in flight, so a placement that stopped at that limit can continue.
                 self.needs_placement |= self.was_at_grant_limit;
             }
             // An attempt has ended, and its task waits for another one.
             ClusterChange::Pending { attempt, fence, not_before, failure_history } => {
+                // If it has exceeded its time limit, that counts as a failure at its worker.
                 self.learn_timeout(attempt.task, fence, self.clock.time(now));
                 self.end_grant(attempt.task, effects);
                 self.live_tasks.note_failure_history(attempt.task, failure_history);
@@ -411,8 +435,8 @@ impl Master {
             ClusterChange::Readmitted(mut task) => {
                 self.workers.set_lacks_permits(task.id, false);
                 let time = self.clock.time(now);
-                // A suspect is a task that may have killed its workers. It waits for a worker where nothing else
-                // begins, however long it has waited for its permits.
+                // A suspect waits for a worker where nothing else begins. Start that wait anew, however long it has
+                // waited for its permits.
                 if task.failure_history.as_deref().is_some_and(is_suspect) {
                     task.not_before = time;
                 }
@@ -426,11 +450,13 @@ impl Master {
                 self.live_tasks.follow_priority(*task, &mut self.faults, self.clock.time(now));
                 self.needs_placement = true;
             }
+            // A lost attempt has stopped counting against the task, so its failure history has changed.
             ClusterChange::Excused(task) => {
                 self.live_tasks.follow_failure_history(*task, &mut self.faults, self.clock.time(now));
                 self.needs_placement = true;
             }
             ClusterChange::Ended { task, .. } => {
+                // If the task's resources were freed when its result was proposed, a placement has already seen them.
                 self.needs_placement |= !self.has_freed_resources_of(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
@@ -449,6 +475,7 @@ impl Master {
             // The log has accepted or refused a reported result. Count it as a success or failure of its worker, and
             // tell the worker that it may forget the result.
             ClusterChange::Judged { task, fence, recorded } => {
+                // The worker and the outcome, if the result was reported to this master.
                 let finish = self.finishes.remove(&(task, fence));
                 if self.live_tasks.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence) {
                     self.live_tasks.set_dispatch(task, DispatchState::Judged);
@@ -481,10 +508,12 @@ impl Master {
             ClusterChange::NodeOpened(session) => {
                 let node = session.node;
                 self.on_node_opened(now, *session, effects);
+                // The session may still differ from the worker's latest offer, and then needs another change.
                 self.correct_offer(now, node);
             }
             ClusterChange::NotOpened { node, why } => {
                 self.send_if_linked(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
+                // The refused session of an external worker is not proposed again.
                 if self.openings.get(&node).is_some_and(|opening| opening.outside.is_some()) {
                     self.openings.remove(&node);
                 }
@@ -496,6 +525,7 @@ impl Master {
             }
             ClusterChange::NodeEnded { session, .. } => self.on_node_ended(now, session),
             ClusterChange::ClientEnded { .. } | ClusterChange::Key(_) | ClusterChange::Tree(_) => {}
+            // The client sessions of a dead process have ended, so that decision is complete.
             ClusterChange::Released { host } => drop(self.releasing.remove(&host)),
             ClusterChange::Right(_)
             | ClusterChange::Shards(_)
@@ -596,9 +626,8 @@ impl Master {
         self.clock.time(now) > self.next_expiry && now >= self.expire_after
     }
 
-    /// Places ready tasks, if anything has changed. Tasks whose earmark (reservation) is complete, because all its
-    /// resources are free, go first. Then come the hooks that take the next free slot, then all other tasks, and last
-    /// the hooks that run beyond the slots.
+    /// Places ready tasks, if anything has changed. Tasks with a complete earmark go first. Then come the failure hooks
+    /// that take the next free slot, then all other tasks, and last the hooks that run beyond the slots.
     fn propose_placements(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let time = self.clock.time(now);
         // `wake` makes the tasks ready whose start time has come. The `|` has no short circuit.
@@ -630,8 +659,8 @@ impl Master {
 
         // Place all other tasks. This may also create earmarks for tasks that do not fit yet.
         let limit = self.remaining_grants(time);
-        // `reserve` has requested another placement if it has ended an earmark. But the placement below uses the freed
-        // resources already, so the request stands only if a further earmark is complete.
+        // If a grant above has ended an earmark, `reserve` has set `needs_placement` to reuse the freed resources. The
+        // placement below does that already. So keep the flag only if a further earmark is complete (`collected`).
         self.needs_placement &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
         let PlacementPlan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
@@ -669,6 +698,7 @@ impl Master {
         let TaskPlacement { node: worker, session, gpus, .. } = placement;
         let item = self.live_tasks.item(placement.task);
         let (attempts, failed_on) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
+        // If such tasks have been failing at this worker or GPU, the grant may count as a probe of it.
         self.faults.on_placed(&placement.requirements, Some(placement.task), Site { worker, gpus }, failed_on, time);
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
 
@@ -679,6 +709,7 @@ impl Master {
 
         // Take the slot and the resources in the worker's ledger.
         let worker = self.workers.entry(placement.node).or_default();
+        // `count_grant` only tracks how many hooks the worker has got in a row.
         worker.count_grant(&placement.requirements);
         let holding = LedgerEntry::new(LedgerStage::Reserved, Some(placement.task), placement.requirements, time);
         worker
@@ -707,6 +738,7 @@ impl Master {
             self.upkeep_at = now + self.profile.renewal;
             self.review_earmarks(self.clock.time(now));
             self.forget_outside();
+            // `flapping` records the workers that keep losing contact.
             self.needs_placement |= self.workers.flapping.expire(self.clock.time(now));
             self.review_faults(self.clock.time(now));
             self.passed_over = PassedOver::default();

@@ -3,8 +3,8 @@
 //! The mailboxes of durable actors are in the replicated state. A *host*, a node that holds some of the actors' shards,
 //! fetches their messages with the query `Mail`, and a caller waits for its reply with the query `Reply`.
 //!
-//! For example, a client sends two messages to the actor `cart/7`. The host of its shard calls `mail`, and gets one
-//! *batch*: the actor's state with both messages. When the host has reported the turns, `reply_state` finds the reply.
+//! For example, two clients call the actor `cart/7`. The host of its shard runs `mail`, and gets one *batch*: the
+//! actor's state with both messages. When the host has reported the turns, `reply_state` finds each caller's reply.
 //!
 //! A mailbox gets a *stamp*, the current revision, when its first messages become ready to run. For each shard, a host
 //! names the newest stamp that it has seen, and gets only newer batches.
@@ -13,7 +13,8 @@
 //! usually its id. But a dead letter that is retried keeps its id and goes to the end of the mailbox. `notes` converts
 //! between the two, with `place_of` and `id_at`.
 //!
-//! An actor's `kind` is the id of the set of shards of its actor type. Singletons are handled here, too.
+//! An actor's `kind` is its actor type. It is also the id of the set of shards of that type, and `rights.shards` says
+//! which host holds each shard. Singletons are handled here, too, as sets with one shard.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -73,7 +74,8 @@ impl State {
     fn reply_state(&self, actor: &ActorId, id: MessageId) -> ReplyState {
         match self.actors.replies.get(&id).filter(|reply| reply.actor == *actor).map(|reply| &reply.content) {
             Some(LetterContent::Done(result)) => ReplyState::Done(result.clone()),
-            // A singleton has taken the call. It can answer as long as it holds the grant with this fencing token.
+            // A singleton has taken the call, and owes the reply. It can answer as long as it holds the grant with this
+            // fencing token. `right()` is the id under which the grants of its set are looked up.
             Some(LetterContent::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
             // The call is still in the mailbox.
             None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
@@ -84,7 +86,8 @@ impl State {
     }
 
     /// Returns the oldest batches that a host has not seen, in those of its shards that are not revoked. It skips
-    /// actors whose turn still runs on a former host (holdovers).
+    /// actors whose turn still runs on a former host (holdovers). Returns `None` if the session is not a host of this
+    /// actor type.
     fn mail(&self, Fetch { kind, session, after, limit, .. }: &Fetch) -> Option<Mail> {
         let holding = self.rights.shards.member(kind, *session)?.holding.clone();
         let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
@@ -112,12 +115,13 @@ impl State {
     }
 
     fn actor_view(&self, actor: &ActorId) -> ActorView {
-        let left = |timer: &Timer| if let Timer::Set(at, _) = timer { at.since(self.time) } else { Duration::ZERO };
+        let time_left =
+            |timer: &Timer| if let Timer::Set(at, _) = timer { at.since(self.time) } else { Duration::ZERO };
         let host = self.rights.shards.holder(&actor.kind, actor.shard());
         ActorView {
             state: self.actors.states.get(actor).cloned(),
             waiting: self.actors.waiting(actor),
-            timers: self.actors.timers_of(actor).map(|(name, timer)| (name.clone(), left(timer))).collect(),
+            timers: self.actors.timers_of(actor).map(|(name, timer)| (name.clone(), time_left(timer))).collect(),
             shard: actor.shard(),
             host: host.map(|(member, grant)| (member.value.clone(), grant.fence)),
         }
@@ -129,14 +133,19 @@ impl Actors {
     /// turn of an earlier letter may cancel it.
     fn batch(&self, actor: &ActorId, fence: Fence, stamp: Revision) -> MessageBatch {
         let mailbox = self.mailboxes[actor];
-        // `takeovers.0` counts how often the first letter has passed from a host that may have run it to another host.
-        let is_suspect = mailbox.takeovers.0 > 0;
+        // If the first letter has passed from a host that may have run it to another host, it may have crashed the
+        // former.
+        let (takeovers, _) = mailbox.takeovers;
+        let is_suspect = takeovers > 0;
         let mut letters = self.letters_of(actor).take(MAX_BATCH_MESSAGES);
         let first = letters.next();
-        // A letter that may have crashed a host gets a batch of its own. So does each letter up to `singly_through`,
-        // because one of these has made a whole batch fail.
+
+        // Such a suspect gets a batch of its own. So do the letters of a batch that has failed as a whole, in order to
+        // find the one that is the cause. `singly_through` is the last of these letters.
         let is_alone = is_suspect || first.is_some_and(|(place, _)| place <= mailbox.singly_through);
-        let letters = first.into_iter().chain(letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none()));
+        let further = letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none());
+        let letters = first.into_iter().chain(further);
+
         let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
             let id = self.notes.id_at(place);
             ActorMessage { id, body: body.clone(), is_call: *is_call, origin: self.notes.origin_of(id) }

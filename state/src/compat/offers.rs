@@ -1,7 +1,8 @@
 //! The encoding of offers, in which workers tell the master what they can run.
 //!
-//! The released types [`Offer`] and [`NodeView`] have only a name, slots, kinds and labels, and cannot change. So all
-//! further facts of a `WorkerOffer` are written as labels:
+//! The code works with `WorkerOffer`, but messages and the log carry the released type [`Offer`]. That type has only a
+//! name, slots, kinds and labels, and cannot change. So a worker that offers two GPUs is encoded with the label
+//! `tenure.offers gpus`, whose value is `2`. All further facts of a `WorkerOffer` are written as labels in this way:
 //!
 //! | fact | label | value |
 //! |---|---|---|
@@ -14,14 +15,16 @@
 //!
 //! A *failing kind* is a task type that the worker reports as failing. A *share* is a number of slots that only certain
 //! kinds may use (see `shares`), and kinds with the same `NUMBER` use the same slots. The *numbered fields* are the
-//! facts that later releases have added to `WorkerOffer`. The field `label` is the name of the node, and is unrelated
-//! to `labels`.
+//! facts that later releases have added to `WorkerOffer`; `fields()` returns the ones that are set, encoded. *Waiting
+//! parents* are attempts that hold resources while they wait for other tasks. The field `label` is the name of the
+//! node, and is unrelated to `labels`.
 //!
 //! `old_labels` writes the facts as labels, and the conversion from [`Offer`] to [`WorkerOffer`] parses them. Labels
 //! are used because a node sends its offer before it knows the version of the cluster. A master of any release records
 //! all labels, so the facts are in the log when a newer master takes over.
 //!
-//! The file also has `Query::OLDEST_NODE`, with which a client finds the oldest build among the offers.
+//! [`NodeView`] is likewise the released form of `WorkerView`, a session with its offer. The file also has
+//! `Query::OLDEST_NODE`, with which a client finds the oldest build among the offers.
 //!
 //! # Invariants
 //!
@@ -77,6 +80,7 @@ impl NodeView {
     /// live or on the numbers of assigned attempts.
     #[must_use]
     pub fn sum(nodes: &[Self]) -> u64 {
+        // The tag only keeps these hashes apart from the hashes of other sorts of record.
         let digests = nodes.iter().map(|it| fingerprint(Tag::Run, &(it.session, it.node, it.incarnation, &it.offer)));
         digests.fold(0, u64::wrapping_add)
     }
@@ -153,6 +157,7 @@ impl WorkerOffer {
     /// Returns true if the worker has a label that a task requires. All labels of its [`Offer`] count, and the worker's
     /// own name counts as the label `name`.
     pub fn has_label(&self, name: &str, value: &String) -> bool {
+        // A label that begins with `tenure.` may have become a field, so it is looked up in the encoded form.
         if name.starts_with(OWN_LABELS.0) {
             return self.old_labels().get(name) == Some(value);
         }
@@ -166,7 +171,7 @@ impl WorkerOffer {
         self.label.len() + kinds.chain(labels).sum::<usize>()
     }
 
-    /// Returns the part of that size that one text takes, for example a kind.
+    /// Returns the part of that size that one string takes, for example a kind.
     pub(crate) fn size_of(text: &str) -> usize {
         text.len() + STRING_OVERHEAD_BYTES
     }
@@ -327,8 +332,9 @@ fn parse_field(name: &str, value: &str) -> Option<(u16, Vec<u8>)> {
     (same_name == name && same_value == value).then_some((number, bytes))
 }
 
-/// Returns the key under which the master's index lists the tasks that require this label. That is the label itself,
-/// except that all labels that begin with `tenure.` share the key `OWN_LABELS`.
+/// Returns the key under which the master's index lists the tasks that require this label, so that it can find them
+/// from a worker's labels. The key is the label itself. But labels that begin with `tenure.` may be missing from a
+/// worker's `labels`, because they have become fields, so they all share the key `OWN_LABELS`.
 pub(crate) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a str, &'a str) {
     if name.starts_with(OWN_LABELS.0) { OWN_LABELS } else { (name.as_str(), value.as_str()) }
 }

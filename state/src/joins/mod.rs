@@ -14,8 +14,14 @@
 //! | a *transient* worker, one with `--never-vote`, ends its session | `TRANSIENT_KEEP` |
 //! | an operator removes the worker | `REMOVED_KEEP` |
 //!
-//! The record does not store which event has set the deadline, so `next_deadline` and `first_absent` infer that from
-//! its value. A worker is *absent* while it has no session.
+//! The record does not store which event has set the deadline, or when. So `next_deadline` and `first_absent` work
+//! backwards from its value: a deadline minus its retention period is the time at which it was written. For example, a
+//! deadline in 29 days and 23 hours shows that the 30 days of `WORKER_KEEP` began an hour ago.
+//!
+//! `create` records a token, and `admit` exchanges it for a place in the list. If the list is full, `make_room` evicts
+//! an *absent* worker, one without a session. The `note_` methods move a worker's deadline when its session ends or
+//! begins. Before cluster version 8 (`forgets_absent_workers`), sessions move no deadline, and only removed workers are
+//! evicted.
 //!
 //! # Invariants
 //!
@@ -115,6 +121,8 @@ impl WorkerList {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joins {
     tokens: OrdMap<TokenHash, TokenRecord>,
+    /// The wall-clock dates at which the tokens expire. They are needed because cluster time stands still while the
+    /// cluster is stopped.
     dates: ExpiryDates,
     workers: OrdMap<NodeId, WorkerRecord>,
     deadlines: OrdSet<(ClusterTime, RecordId)>,
@@ -223,11 +231,12 @@ impl Joins {
     fn next_deadline(&self, node: NodeId, now: ClusterTime, version: Version) -> ClusterTime {
         let usual_deadline = now + WORKER_KEEP;
         // A worker that has served for `LONG_SERVICE` is kept for `EXTENSION` longer. The record has no field for that,
-        // so it is inferred from the stored deadline. A deadline above the usual one has the extension already.
-        // Otherwise the deadline is the time of the last write plus `WORKER_KEEP`, and the second test checks that this
-        // write was at least `LONG_SERVICE` ago.
-        let has_served =
-            |worker: &WorkerRecord| worker.until > usual_deadline || worker.until + LONG_SERVICE <= usual_deadline;
+        // so it is inferred from the stored deadline.
+        let has_extension = |worker: &WorkerRecord| worker.until > usual_deadline;
+        // Without the extension, the deadline was written at `until - WORKER_KEEP`. That must be at least
+        // `LONG_SERVICE` ago.
+        let was_written_long_ago = |worker: &WorkerRecord| worker.until + LONG_SERVICE <= usual_deadline;
+        let has_served = |worker: &WorkerRecord| has_extension(worker) || was_written_long_ago(worker);
         let is_extended = forgets_absent_workers(version) && self.workers.get(&node).is_some_and(has_served);
         if is_extended { usual_deadline + EXTENSION } else { usual_deadline }
     }
@@ -252,6 +261,7 @@ impl Joins {
             return Ok(());
         }
         let absent = if forgets_absent_workers(version) { self.first_absent(now, has_session) } else { None };
+        // If no absent worker qualifies, any removed one is forgotten.
         let Some(node) = absent.or_else(|| self.list.removed.get_min().copied()) else {
             return Err(Refused::Quota(format!(
                 "{most} workers have joined with a token: remove some with `tenure node remove`"
@@ -275,6 +285,8 @@ impl Joins {
             })
             .peekable();
         let first = absent.peek().copied();
+
+        // Prefer a worker that has not just joined or stopped, and fall back to the first one.
         // A deadline is always the time of the last write plus a retention period. This tests if a deadline with the
         // given retention was written less than `START_TIME` ago.
         let is_recent =

@@ -4,12 +4,18 @@ Suppose that a task's function starts a thread and a subprocess, and the task is
 after the function has returned. So a stopped attempt has ended only when this work has ended, too. Until then, the
 supervisor (the worker's main process) escalates the stop.
 
-``threads.py``, ``loop.py`` and ``programs.py`` register the work here. A *call* is a function that runs for the attempt
-on a thread of a pool. A *program* is a subprocess. It is *marked* if it has inherited the environment variable
-``STARTED_BY``, by which it and its descendants can be found.
+``threads.py``, ``loop.py`` and ``programs.py`` register the work in the attempt's :class:`Work`. There are four sorts:
+
+* A *part* is a thread, a process of ``multiprocessing``, or a future such as an asyncio task. It can be asked whether
+  it has ended.
+* A *call* is a function that runs for the attempt on a thread of a pool. The thread outlives the call.
+* A *marked program* is a subprocess whose environment variable ``STARTED_BY`` names the attempt. Its descendants
+  inherit that variable, so a search of ``/proc`` finds them all.
+* An *unmarked program* is a subprocess without that variable, because the application has built its environment from
+  scratch, or because the system has no ``/proc``. Only its own process id is known.
 
 :meth:`Work.has_ended` tells whether any work is left. The stop uses ``interrupt`` for calls and coroutines,
-``end_programs`` for programs, and ``abandon_calls`` for calls that are the only work left.
+``end_programs`` for marked programs, and ``abandon_calls`` for calls that are the only work left.
 """
 
 from __future__ import annotations
@@ -39,7 +45,7 @@ class Work:
         #: The value of the environment variable ``STARTED_BY`` in the attempt's programs, by which they are found.
         self._mark = f"{os.getpid()}:{fence}"
         self._has_programs = False
-        #: The ids of the programs whose descendants cannot be found.
+        #: The process ids of the unmarked programs.
         self._unmarked: list[int] = []
         #: True if such a program was running when the attempt was interrupted. It may have left descendants, which
         #: only the end of the whole process group is sure to end.
@@ -52,6 +58,7 @@ class Work:
 
     @staticmethod
     def of(attempt: Attempt) -> Work:
+        """Return the work of an attempt, and create it at the first call."""
         known = _WORK.get()
         return known.get(attempt) or known.setdefault(attempt, Work(attempt.fence))
 
@@ -101,8 +108,9 @@ class Work:
     def abandon_calls(self) -> bool:
         """Abort the calls in thread pools, unless the attempt has other work. Returns true if that was done.
 
-        A thread that is blocked outside of Python cannot be ended. It unwinds as soon as it returns to Python code, and
-        is parked permanently if that code swallows the exception.
+        This lets the attempt end while a call is still blocked outside of Python, where its thread cannot be ended. The
+        thread gets the exception ``Abandoned`` as soon as it returns to Python code. If that code swallows the
+        exception, the thread is parked permanently, so that it cannot continue the attempt's work.
         """
         calling = self._calling
 
@@ -127,7 +135,7 @@ class Work:
         return not (self._is_untraceable or any(map(_exists, self._unmarked)) or self.programs())
 
     def programs(self) -> set[int]:
-        """Return the ids of its marked programs."""
+        """Return the ids of its marked programs, by searching the environments of all processes."""
         if not self._has_programs:
             return set()
         found, entry = set(), f"{STARTED_BY}={self._mark}\0".encode()

@@ -2,8 +2,10 @@
 
 To take a lock, :meth:`Claim.take` sends a claim under a session, and polls the claim until it is granted. It then
 returns a guard. One such claim is a *try*. If the client has opened the session itself and loses it during the wait,
-the next try uses a new session. A ``view`` is the JSON with which a node describes a claim, and ``end`` is the deadline
-of the wait, on the monotonic clock.
+the next try uses a new session. So one :class:`Claim` object can lead to several claims in the cluster.
+
+A ``view`` is the JSON with which a node describes a claim. ``end`` is the deadline of the wait, on the monotonic clock.
+A session's ``valid_for`` is the time for which it certainly lasts, and is zero if it may have ended.
 
 Each try is one call of ``_claim_once``, which runs ``_send_claim`` and then ``_wait_for_grant``. The cleanup after a
 failed try depends on who owns the session. If the caller has passed one (``self.session``), the claim is released.
@@ -16,7 +18,8 @@ Invariants:
   key to find the id. Only where that is impossible, as in an old cluster, the caller's session is ended.
 * During an outage, only the first claim and its session get the client's full timeout. Other requests end soon after
   the deadline of the wait, and the claim is withdrawn in the background.
-* A wait at a barrier makes one claim, because the barrier may have counted it.
+* A wait at a barrier makes only one claim. A barrier opens after a number of claims, so a second claim could count the
+  same caller twice.
 """
 
 from __future__ import annotations
@@ -58,7 +61,10 @@ class Claim(Generic[G]):
 
     def take(self, wait: float | timedelta | None) -> G:
         """Wait for the grant for at most ``wait`` seconds. ``None`` and ``True`` mean no limit."""
-        wait = wait.total_seconds() if isinstance(wait, timedelta) else None if wait is True else wait
+        if isinstance(wait, timedelta):
+            wait = wait.total_seconds()
+        elif wait is True:
+            wait = None
         end, is_first = end_of(wait), True
         while True:
             # The async client runs this method in a thread. This call raises if its coroutine was cancelled.
@@ -86,27 +92,27 @@ class Claim(Generic[G]):
         """Make one claim. Returns ``None`` if another one must follow."""
         # A claim made after the deadline does not queue, so that its refusal names the holders.
         may_wait = time.monotonic() < end
-        # The first claim gets the client's full timeout. So does a claim after the deadline, because it follows a
-        # response of the cluster. The requests of all other claims end soon after the deadline.
+        # Requests normally end soon after the deadline of the wait. There are two exceptions, which get the client's
+        # full timeout: the first try, so that even a very short wait can reach the cluster, and the last try after the
+        # deadline, because the cluster has just responded.
         requests_end = end if may_wait and not is_first else math.inf
         with ExitStack() as cleanup:
-            # `cleanup` undoes this try on every exit, unless `pop_all` has disarmed it. A session's `valid_for` is the
-            # time for which it certainly lasts, and is zero if it may have ended.
+            # `cleanup` undoes this try on every exit, unless `pop_all` has disarmed it.
             session = self.session or cleanup.enter_context(self.open_session(self._timeout(requests_end)))
             if self.session and not session.valid_for:
                 raise Lost(f"session {session.id} may have ended", code="lost", hint="open a new session")
-            claim = None
+            claim_path = None  # Set once a claim under the caller's session is known to exist.
             try:
                 view = self._send_claim(session, may_wait, end, self._timeout(requests_end))
                 if self.session:
-                    claim = f"{self.path}/claims/{view['claim']}"
-                    cleanup.callback(session._release, claim)
+                    claim_path = f"{self.path}/claims/{view['claim']}"
+                    cleanup.callback(session._release, claim_path)
                 view = self._wait_for_grant(session, view, end)
             except Unavailable:
                 # The usual cleanup would block during the outage, so it is done in the background instead.
                 cleanup.pop_all()
-                if claim:
-                    session._release(claim, may_block=False)
+                if claim_path:
+                    session._release(claim_path, may_block=False)
                 elif not self.session:
                     session._close_later()
                 raise
@@ -123,6 +129,8 @@ class Claim(Generic[G]):
                 guard = self.guard(session._http, session, self.path, view, owns_session=self.session is None)
                 cleanup.pop_all()
                 return guard
+
+            # This try has failed. Raise an error, or let `take` make another one.
             self._raise_unless_may_claim_again(session, view, may_wait)
             if not self.session and not session.valid_for:
                 session._close_later()
@@ -146,7 +154,7 @@ class Claim(Generic[G]):
                     may_resend = identity.is_in_doubt and identity.may_repeat
                     if not may_resend or not session.valid_for or time.monotonic() >= end:
                         raise
-                own_hangup()
+                own_hangup()  # Raises if the async caller was cancelled.
                 time.sleep(PAUSE)
                 timeout = self._timeout(end)
         except BaseException as error:
@@ -154,6 +162,8 @@ class Claim(Generic[G]):
             if not identity.is_in_doubt:
                 raise
             # `_claim_once` closes a session that it has opened itself, so only the caller's session needs care here.
+            # The id of the claim is unknown. `_withdraw` can learn it if the request may be repeated. Otherwise, only
+            # the end of the session removes the claim.
             if self.session and identity.may_repeat:
                 session._withdraw_later(partial(self._withdraw, session, send), lambda: identity.may_repeat)
             elif self.session:

@@ -1,8 +1,12 @@
 //! The differences between a schedule and the one that replaces it, so that the CLI can tell the user what changes.
 //! Each difference is named by the flag that sets it, as in `--overlap from skip to parallel`.
 //!
-//! `between` compares an existing schedule with a request for a new one. `shown` and `resets` compare two schedules as
-//! a node has reported them.
+//! There are two cases:
+//!
+//! * `schedule import` turns each job of a crontab into a request for a schedule (`NewSchedule`). `earlier` finds the
+//!   schedule that a previous import has created for that job, and `between` compares it with the request.
+//! * Other commands have the schedule as a node has reported it before and after a change. `shown` lists all
+//!   differences, and `resets` only the flags that have gone back to their defaults.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -39,8 +43,8 @@ impl Display for FlagChange {
 }
 
 /// Returns the schedule that an earlier `schedule import` has created for this crontab job. It is looked up by its
-/// name, then by the name that earlier releases gave it, and then by its content, because the name changes with
-/// `--needs`.
+/// name, then by the name that earlier releases gave it, and then by its content, because an import with other
+/// `--needs` gives the same job another name.
 pub(super) fn earlier<'a>(
     job: &Planned,
     new: &NewSchedule,
@@ -59,6 +63,7 @@ pub(super) fn earlier<'a>(
 /// Returns the flags in which a schedule to import differs from the existing one. A node of an earlier release does not
 /// report the options of the task, so these are then left out.
 pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
+    // `definition` converts a task of the request into the cluster's form, and `described` puts a hook into words.
     let hook = new.on_failure.as_ref().and_then(|task| task.definition().ok());
     let mut all = vec![
         FlagChange::of("--tz", old.zone.as_ref(), new.zone.as_ref()),
@@ -77,6 +82,7 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
 
 /// Returns the differences between two schedules as a node reports them, before and after `schedule set`.
 pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
+    // These settings are not among `flags`. `dates` describes the timing: the cron expression or the interval.
     let work = [
         FlagChange::of("dates", dates(old), dates(new)),
         FlagChange::of("--kind", Some(&old.kind), Some(&new.kind)),

@@ -2,8 +2,12 @@
 //!
 //! The *members* of a job are its tasks, numbered from 1. A `MemberKey` is a job's id with such a number.
 //!
+//! Most jobs are created by clients. A step of a workflow also keeps its children in a job, whose `owner` is the
+//! workflow's task. Such a job is not listed, and is removed with its owner instead of expiring.
+//!
 //! A page is limited twice: `page_len` bounds the number of its rows, and `fitting_page` cuts it to the bytes that fit
-//! into one answer. The `Await` queries are answered like the plain ones, because the state itself never waits.
+//! into one answer. The `Await` queries ask to wait for the job or its members. They are answered like the plain ones
+//! here, because the state never waits. The replica inspects the answer, and decides whether to wait.
 
 use std::ops::Bound;
 
@@ -45,16 +49,18 @@ impl Tasks {
 
     /// Returns the first member of a job with its output, if it takes at most `max_bytes` bytes in an answer.
     pub(in crate::tasks) fn first_member(&self, id: JobId, max_bytes: usize) -> Option<MemberView> {
-        let (member, bytes) = self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), true))?;
+        let (member, bytes) =
+            self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), /* with_output */ true))?;
         (bytes <= max_bytes).then_some(member)
     }
 
     /// Returns all members of a job with their inputs and outputs, if they take at most `room` bytes in an answer.
     pub(in crate::tasks) fn small_members(&self, id: JobId, mut room: usize) -> Option<Vec<MemberView>> {
         let mut member = |number| {
-            let (member, bytes) = self.member_view((id, number), true);
+            let (member, bytes) = self.member_view((id, number), /* with_output */ true);
             let record = self.record_of_member((id, number));
             let (input, headers) = (record.spec().payload.clone(), record.options.unpack().headers);
+            // Once the room is used up, this yields `None`, and so does the `collect` below.
             room = room.checked_sub(bytes + input.len() + header_bytes(&headers))?;
             Some(MemberView { input: Some(input), headers, ..member })
         };
@@ -97,8 +103,8 @@ impl Jobs {
         self.view_from((id, 1))
     }
 
-    /// Returns the job for a reader that has reached the member `from`. `first_unfinished` ignores earlier members,
-    /// because the reader does not wait for them if they run again.
+    /// Returns the job for a reader that has reached the member `from`. Only `first_unfinished` depends on that: it
+    /// ignores earlier members, which the reader has already seen and does not wait for even if they are retried.
     fn view_from(&self, (id, from): MemberKey) -> JobView {
         let job = &self.records[&id];
         let Job { name, created, signature, description, settings, kinds, expected, owner, submitter, .. } =
@@ -131,7 +137,8 @@ impl Jobs {
         self.first_task(from, &[MemberPhase::Pending, MemberPhase::Running])
     }
 
-    /// Returns the jobs whose names begin with the prefix, each with the task of its hook if that has failed.
+    /// Returns the jobs whose names begin with the prefix, each with the task of its failure hook if that task has
+    /// itself failed.
     pub(in crate::tasks) fn hooks<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, Option<TaskId>)> {
         self.listed(prefix, "").map(move |id| (self.name(id), self.statuses[&id].failed_hook))
     }

@@ -8,16 +8,22 @@
 //! 1. `review_contest` marks `api` as **contested**: it has no spare permit, and its admitted and waiting tasks do not
 //!    all need the same workers. The master reads the contested limits from `Contests`.
 //! 2. The master finds no worker for the GPU task, and passes over it. `put_on_standby` puts it on **standby**: it
-//!    keeps its `one_per` key, its position in the master's queue and its reserved resources, but no permit.
+//!    keeps its concurrency key (`one_per`), its position in the master's queue and its reserved resources, but no
+//!    permit.
 //! 3. When a GPU is free, the master grants the task. In `end_standby`, it takes free permits, or else the permits of
 //!    the last admitted tasks, unless those have a higher priority. These tasks are *recalled* to the lines.
 //! 4. If it gets no permits, the grant is refused, and the task goes to the front of its lines. It also tries to
 //!    *claim* its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over
 //!    again. The master reserves the resources for it, so that it can use its next permits immediately.
 //!
-//! The `names` of a task are the names of its limits, and its `need` says which workers can run it. A `LinePosition`
-//! identifies a task, and sorts in the order of the lines. The fields `recalls.by_limit` and `recalls.by_need` of
-//! `Permits` index the admitted tasks; the second one also has the tasks on standby.
+//! A task's `names` are the names of its limits, and its `need` says which workers can run it. Similar tasks, with the
+//! same limits and the same need, form a *lane*. While a task is on standby, its lane is *closed*: the other tasks of
+//! the lane stay out of the lines, because they would find no worker either.
+//!
+//! A `LinePosition`, usually called `place`, identifies a task, and sorts in the order of the lines. Most indexes are
+//! sorted sets of pairs of a limit's name and a position. In such an index, `line` returns the tasks of one limit, and
+//! `first` the first of them. `recalls.by_limit` has the admitted tasks in this form. `recalls.by_need` has the
+//! admitted tasks and the tasks on standby, by need and id.
 //!
 //! # Invariants
 //!
@@ -69,8 +75,8 @@ impl Contests {
     /// Returns true if a task gets the next free permits, so that the master should keep resources for it. It must have
     /// a claim and be first in that line. It must not wait for a rate limit, because that wait can last a day.
     pub(in crate::tasks) fn is_next(&self, id: TaskId, names: &[Arc<str>]) -> bool {
-        let leads = |name: &Arc<str>| first(&self.lines, name).is_some_and(|head| head.task == id);
-        names.iter().any(|name| self.claims.get(name) == Some(&id) && leads(name))
+        let is_first_in_line = |name: &Arc<str>| first(&self.lines, name).is_some_and(|head| head.task == id);
+        names.iter().any(|name| self.claims.get(name) == Some(&id) && is_first_in_line(name))
             && !self.used_up.iter().any(|(_, name)| names.contains(name))
     }
 }
@@ -79,8 +85,9 @@ impl Permits {
     /// Returns a cheap copy of the contested and the claimed limits, if there are any.
     pub(in crate::tasks) fn contests(&self) -> Option<Arc<Contests>> {
         let (contested, claims) = (&self.standby.contested, &self.claims);
+        let has_any = !contested.is_empty() || !claims.is_empty();
         // Cluster versions before 9 have no standby.
-        (!(contested.is_empty() && claims.is_empty()) && self.version >= Version::V9).then(|| {
+        (has_any && self.version >= Version::V9).then(|| {
             let (admitted, lines, used_up) = (self.recalls.by_limit.clone(), self.lines.clone(), self.used_up.clone());
             Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone(), lines, used_up })
         })
@@ -104,7 +111,8 @@ impl Permits {
         let place = task.position(id);
         let may_start = task.names.iter().all(|name| self.is_available(name, place));
         if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
-            // The task returns to the lines alone if it can claim its limits. Otherwise, similar tasks return with it.
+            // Step 4: `line_up` puts the task back into its lines. It returns alone if it can claim its limits.
+            // Otherwise, similar tasks return with it.
             let refused = if self.claim(id) { vec![id] } else { self.with_similar_tasks(id, &task) };
             for &id in &refused {
                 self.line_up(id);
@@ -112,7 +120,7 @@ impl Permits {
             return refused;
         }
 
-        // At each limit without a spare permit, an admitted task returns its permits and joins the line again.
+        // Step 3: at each limit without a spare permit, an admitted task returns its permits and joins the line again.
         let mut recalled = Vec::new();
         for name in &task.names {
             if let Some(other) = self.task_to_displace(name, place) {
@@ -137,8 +145,7 @@ impl Permits {
     /// Adds a task to the indexes of the tasks on standby, or removes it.
     pub(super) fn set_standby(&mut self, id: TaskId, task: &LimitedTask, is_on_standby: bool) {
         let place = task.position(id);
-        // The task keeps its `one_per` key in use. Its lane, the tasks with the same limits and the same need, is
-        // closed meanwhile, because they would find no worker either.
+        // While the task is on standby, it keeps its `one_per` key in use, and its lane is closed.
         self.set_busy(id, task, is_on_standby);
         self.set_lane_standby(place, is_on_standby);
         for name in &task.names {
@@ -155,25 +162,27 @@ impl Permits {
     }
 
     /// Returns true if a task in the line of a limit may find a worker although an admitted task finds none. That is so
-    /// if they belong to different *lanes*, the groups of tasks with the same limits and the same need (see `lanes`).
-    /// It is enough to look at the first and the last admitted task, because the others take their places as they
-    /// start.
+    /// if they belong to different lanes. It is enough to look at the first and the last admitted task, because the
+    /// others take their places as they start.
     fn has_rivals(&self, name: &Arc<str>) -> bool {
-        let Some((admitted, _)) = self.admitted_without_claim(name).next().zip(first(&self.lines, name)) else {
+        // There are no rivals unless one task can be passed over and another one waits in the line.
+        let Some((first_admitted, _)) = self.admitted_without_claim(name).next().zip(first(&self.lines, name)) else {
             return false;
         };
-        let lane = self.lane_of(admitted);
-        // `heads` has one waiting task of each open lane, so if there are two, one of them differs from `lane`.
+        let lane = self.lane_of(first_admitted);
+        // `heads` has one waiting task of each lane that is not closed. If there are two, one differs from `lane`.
         let mut others = self.lanes.heads(name).take(2).chain(self.admitted_without_claim(name).next_back());
+        // Some tasks have no lane, such as a retry, which may avoid certain workers. Any task is a rival of these.
         lane.is_none() || others.any(|other| self.lane_of(other) != lane)
     }
 
     /// Returns true if a limit has a permit for a task on standby, at least after a recall.
     fn is_available(&self, name: &Arc<str>, standby: LinePosition) -> bool {
+        // Compute the limit's counts as they would be after the recall, which frees one permit or none.
         let (account, freed) = (self.accounts[name], u64::from(self.task_to_displace(name, standby).is_some()));
         let after_recall = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
-        // The limit may keep a permit for a collector, a task in line that gathers the permits of several limits. This
-        // task needs one in addition.
+        // If the first task in the line is gathering the permits of several limits (a collector), the limit keeps one
+        // permit for it. The task on standby needs one in addition.
         after_recall.has_room_for(self.kept_for_collector(name) + 1)
     }
 
