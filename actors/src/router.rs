@@ -1,12 +1,14 @@
 //! The router carries the requests and responses of sharded actors, called *frames*, between processes. It sends them
 //! over the links as `MessageClass::Application`, apart from the cluster's own messages.
 //!
-//! Nodes without the log have links only to the nodes that hold it, and a client only to the nodes that it was given.
-//! So a frame for a node without a link is relayed by a peer. A response returns along the path of its request.
+//! Suppose that a client sends messages to an actor whose host is on node W, which stores no log. W has links only to
+//! the nodes that hold the log, and the client only to the nodes that it was given. So the client's router gives the
+//! frame to one of its peers, which *relays* it. The response returns along the path of the request. If a router cannot
+//! pass the request on, it *bounces* it: it responds in the host's name that the request was not delivered.
 //!
-//! An *endpoint* is a sender or a host of sharded actors. Its address is a node id and a port number, which has nothing
-//! to do with TCP ports. A *batch* is a request that carries messages for actors. A *packet* is a frame together with
-//! its two endpoints.
+//! The sender and the host are the two *endpoints*. An endpoint's address is a node id and a port number, which has
+//! nothing to do with TCP ports. A *packet* is a frame together with these two addresses. A *batch* is a request that
+//! carries messages for actors, as in the example.
 //!
 //! Each link has a *window*, a limit on the bytes that the receiver has not consumed yet. A `Credit` is the part of the
 //! window that one frame uses. It travels with the frame to its endpoint, and dropping it lets the peer send more.
@@ -17,8 +19,7 @@
 //!
 //! # Invariants
 //!
-//! * A frame is delivered once or not at all. A request that the router knows it has not delivered is *bounced*: the
-//!   router tells the sender so.
+//! * A frame is delivered once or not at all. A request that the router knows it has not delivered is bounced.
 //! * The frames that wait for one link are bounded, and a frame crosses at most `HOPS_MAX` links.
 //! * Workers that have joined with a token can neither send nor relay frames.
 
@@ -136,6 +137,7 @@ impl Router {
 
     /// Handles a message of the application class.
     pub(crate) fn receive(&self, peer: Peer, body: &[u8], credit: Credit) {
+        // A message from a worker that has joined with a token is dropped like a malformed one.
         match wire::decode(body, wire::MAX_MESSAGE).ok().filter(|_| peer.role != LinkRole::Worker) {
             Some(RouterMessage::Packet(packet)) => self.0.lock().receive(peer.node, packet, credit),
             Some(RouterMessage::Leaving) => self.0.lock().on_leaving(peer),
@@ -235,6 +237,8 @@ impl Tables {
             let _ = port.send(RouterDelivery::Frame(packet.from, packet.frame, credit));
             return;
         }
+
+        // The packet cannot be delivered. A request gets a bounce, and any other frame is dropped.
         if let Some(frame) = packet.frame.bounce() {
             let bounce = Packet { from: packet.to, to: packet.from, hops: 0, is_bounce: true, frame };
             self.route(bounce, None, Credit::default());
@@ -243,9 +247,6 @@ impl Tables {
 
     /// Gives a packet to the link to its node, or else to a relay. Returns false if none takes it.
     fn forward(&mut self, packet: &Packet, came_from: Option<NodeId>) -> bool {
-        // A link's queue has two limits. A batch of another process gets the lower one, because its sender sends a
-        // bounced batch again. Other frames are not sent again, so they get the higher limit. So do the batches of this
-        // process, which the buffers of its senders already limit.
         let is_foreign_batch = came_from.is_some() && packet.is_batch();
         let node = packet.to.node;
         // A process that is shutting down relays no batches, and no batch is sent to a node that is leaving.
@@ -254,7 +255,13 @@ impl Tables {
         }
         let message = RouterMessage::Packet(packet);
         let Ok(bytes) = wire::encode(&message, wire::MAX_MESSAGE).map(Bytes::from) else { return false };
+        // A link's queue has two limits. A batch of another process gets the lower one, because its sender sends a
+        // bounced batch again. Other frames are not sent again, so they get the higher limit. So do the batches of this
+        // process, which the buffers of its senders already limit.
         let limit = if is_foreign_batch { RELAYED_BYTES } else { QUEUE_BYTES };
+
+        // Try the direct link, and then the known relay. If one of them is up but its queue is full, no detour is
+        // tried.
         let may_relay =
             |tables: &Self, peer| Some(peer) != came_from && !(packet.is_batch() && tables.is_leaving(peer));
         let known_relay = self.relays.get(&node).copied().filter(|relay| may_relay(self, *relay));
@@ -264,6 +271,8 @@ impl Tables {
                 put => return put.is_ok(),
             }
         }
+
+        // Neither has a link, so the first other peer that takes the packet becomes the relay.
         let mut others = self.peers_after(known_relay).into_iter();
         let takes_it = |peer: &NodeId| may_relay(self, *peer) && self.put(*peer, &bytes, limit).is_ok();
         let Some(relay) = others.find(takes_it) else { return false };

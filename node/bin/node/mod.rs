@@ -1,4 +1,5 @@
-//! `tenure node`: runs one node until it is told to stop. The verbs under it are in [`roster`](cli::cluster::roster).
+//! `tenure node`: runs one node until it is told to stop. Its subcommands, called *verbs*, are mostly in
+//! [`roster`](cli::cluster::roster).
 //!
 //! Without a verb, `run` calls `start`, which has the whole life of the process: it checks the flags, turns them into a
 //! node with `builder`, waits for a reason to stop, and shuts the node down. Meanwhile, the `Notifier` reports the
@@ -310,20 +311,23 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
     let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
     let (drain, has_secret, data) = (args.drain, args.secret.is_some(), args.data.clone());
     // A node that has joined with a token, in this start or an earlier one, has keys in memory, too.
-    let is_worker = args.join_token.is_some() || (!args.ephemeral && tenure::cluster::joining::is_worker(&args.data));
-    if has_secret || is_worker || args.store_config.is_some() {
+    let has_joined_with_token =
+        args.join_token.is_some() || (!args.ephemeral && tenure::cluster::joining::is_worker(&args.data));
+    if has_secret || has_joined_with_token || args.store_config.is_some() {
         forbid_core_files();
     }
 
     let notifier = Notifier::from_env();
     // A service manager sends SIGHUP to all of its nodes, also to those that have nothing to read again.
-    let reloads_on_hangup = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
+    let reloads_on_hangup = has_secret || has_joined_with_token || audit_log.is_some() || notifier.has_receiver();
     // From here on, a signal no longer ends the process automatically.
     let mut signals = ShutdownSignals::new(reloads_on_hangup)?;
-    // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
+    // This second listener for SIGHUP is for reloading. It is created before the node starts, so that a signal that
+    // arrives meanwhile is handled afterwards.
     let mut hangups = if reloads_on_hangup { signal(SignalKind::hangup()).ok() } else { None };
 
-    // Start the node.
+    // Start the node. `notifier.loading` only reports to the service manager meanwhile.
+    // The exported trace spans carry the node's name, which is its last label `name`.
     let traces = SpanExport::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
     let starting = traces.enable_on(builder(args)).start();
     let node = tokio::select! {
@@ -354,6 +358,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
             );
             Ok(Exit::OK)
         }
+        // These two run in the background: the reports to the service manager, and the reloads.
         () = notifier.started(report_ready(&node), async || describe(&node).await) => unreachable!("it never ends"),
         () = reload_on_hangup(&node, &mut hangups, has_secret, audit_log.as_ref()) => unreachable!("it never ends"),
     };
@@ -363,6 +368,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
             // After a fatal error, the node's durable data cannot be trusted. So it skips the graceful shutdown, and
             // sends nothing to other nodes.
             let status = node.status().await;
+            // If the node has no cluster and its consensus has not halted, the likely cause is a wrong setting.
             let never_joined =
                 status.is_some_and(|status| status.cluster == ClusterId::NONE && status.role != Role::Halted);
             log::print_error(&frame.output, fatal_error(&why, never_joined));
@@ -489,12 +495,14 @@ fn builder(args: StartArgs) -> tenure::Builder {
     for (name, amount) in args.resource {
         builder = builder.resource(name, amount);
     }
+    // Folding over an `Option` calls the method only if the flag was given.
     builder = args.cpus.into_iter().fold(builder, tenure::Builder::cpus);
     builder = args.memory.into_iter().fold(builder, tenure::Builder::memory);
     builder = args.gpus.into_iter().fold(builder, tenure::Builder::gpus);
     if !args.gpu_ids.is_empty() {
         builder = builder.gpu_ids(args.gpu_ids.into_iter().filter(|id| !id.is_empty()));
     }
+    // With `_wrapped`, commands run through a subcommand of this binary, which ends them if the node dies.
     if args.allow_exec {
         builder = builder.allow_exec_wrapped();
     }

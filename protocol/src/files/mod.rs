@@ -15,8 +15,13 @@
 //! are still needed. Each activity runs a short procedure, which waits for one response at a time. All activities share
 //! the *ledger*, which lists the needed files with their partners.
 //!
-//! A *call* is an input for which the driver awaits a reply. A *pass* is a run over all files that was ordered, such as
-//! the *hand-over*, in which a leaving node gives its files to others.
+//! A *call* is an input for which the driver awaits a reply, such as `Written` for the new output in the example. A
+//! *pass* is a run over all files that a node has ordered, such as the *hand-over*, in which a leaving node gives its
+//! files to others. The order has a random number, its `round`, by which that node later asks for the result.
+//!
+//! Read `step` first. `handle` starts the activity for an input, and `finish` passes on an activity's result. `cx`
+//! gives them access to the ledger and the other shared state. The methods from `admit` on answer the driver's
+//! questions.
 //!
 //! The rules are O1 to O6 and O9 in `docs/internals/rules.md`.
 //!
@@ -108,6 +113,7 @@ impl FileReplica {
     /// Handles an input, and starts the work that is due.
     pub fn step(&mut self, now: Nanos, environment: &dyn Environment, input: Input, effects: &mut Vec<Effect>) {
         self.handle(now, environment, input, effects);
+        // The end of one activity may make further work due, so repeat until all activities wait.
         loop {
             self.start_due_work(now, environment, effects);
             let ended = self.activities.run(&mut self.knowledge.context(now, environment, effects));
@@ -135,22 +141,29 @@ impl FileReplica {
                 }
                 self.activities.deliver(request, response);
             }
+            // An attempt or an upload has left new files. The call is answered when they have partners.
             Input::Written { call, files, failed_log } => {
                 self.activities.start(FileActivity::NewFiles(call), NewFiles::new(files, failed_log, cx));
                 self.awaited_copies.insert(call, StallCheck { due: now + STALL_TIMEOUT, progress: self.progress });
             }
+            // A node asks which of these files this node has, or has just sent one.
             Input::Have { call, caller, files, intent } => {
                 self.activities.start(FileActivity::Call(call), FileConfirmation::new(caller, files, intent));
             }
+            // A transfer has advanced.
             Input::Progressed => self.progress += 1,
             Input::Verified { file, is_intact } => cx.note_verified(file, is_intact),
             Input::Deleted(id) => cx.ledger.forget(id),
-            // `suspects` are the tasks whose outputs may be lost. They are unrelated to the scheduler's suspects.
+            // A reader has found an output nowhere. `suspects` are the tasks whose outputs may be lost, and are
+            // unrelated to the scheduler's suspects.
             Input::Missed(task) => cx.suspects.add(task),
+            // An output or a copy lacks disk space.
             Input::Shortage => self.timetable.note_shortage(),
+            // This node has begun to store the replicated log, so it needs the list of erased tasks immediately.
             Input::JoinedLog => self.timetable.bring_forward(Routine::Erasure, now),
             Input::OrderPass { pass, round } => cx.passes.get_mut(pass).order_round(round),
             Input::SweepAll { call } => self.activities.start(FileActivity::Call(call), procedures::sweep_all(cx)),
+            // A shutdown has two hand-overs: one while the attempts end, and a last one after `FinishShutdown`.
             Input::BeginShutdown => {
                 cx.departure.is_shutting_down = true;
                 cx.passes.get_mut(MaintenancePass::HandOver).order();
@@ -206,6 +219,7 @@ impl FileReplica {
     /// Lets an outcome be reported without its copies if no transfer advances. The transfers continue (O1).
     fn release_stalled_calls(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         self.awaited_copies.retain(|&call, check| {
+            // If a transfer has advanced since the last check, the call waits for another period.
             if check.due <= now && check.progress != self.progress {
                 *check = StallCheck { due: now + STALL_TIMEOUT, progress: self.progress };
             }
@@ -226,6 +240,7 @@ impl FileReplica {
                 self.shutdown = Some((call, ShutdownStage::HandingOver(hand_overs.order())));
             }
             Some((call, ShutdownStage::HandingOver(number))) => {
+                // `obstacle` is the reason why some files could not be handed over.
                 if let Some(backlog) = hand_overs.result(number) {
                     let response = backlog.obstacle.clone().map_or(Response::Done, Response::Failed);
                     effects.push(Effect::Reply { call, response });

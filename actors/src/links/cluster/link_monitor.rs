@@ -1,11 +1,14 @@
-//! The monitor of a link: it opens the link's session of ractor_cluster, watches the link, and cleans up after its end.
-//! A *session* here is ractor_cluster's actors for one socket, not a session of a client. A *frame* is one message on
-//! the link, and a *dialler* is the task that opens a link to a node.
+//! The monitor of a link: the async task that opens the link's session, watches the link, and cleans up after its end.
 //!
-//! `LinkMonitor::run` opens the session, calls `watch` until the link ends, and then calls `close`. The *guard* wraps
-//! the socket: it counts reads and writes, reports through `ended` how the stream has ended, and can *cut* it. A link
-//! is *silent* while nothing arrives, and *stalled* while a write makes no progress. If a node closes its link and then
-//! refuses a new connection, that is evidence of its death (`evidence`).
+//! Suppose that a peer freezes. Its socket stays open, and ractor_cluster, the library that carries the link's messages
+//! (*frames*), would wait for ever. The monitor notices that the link is *silent*, because nothing arrives, or
+//! *stalled*, because a write makes no progress, and closes it. If the peer's process dies instead, its side closes the
+//! link. The monitor then tries to connect again, and a refusal is evidence of that node's death (`evidence`).
+//!
+//! `LinkMonitor::run` opens the *session*, which here means ractor_cluster's actors for one socket. It calls `watch`
+//! until the link ends, and then calls `close`. The *guard* wraps the socket: it counts reads and writes, reports
+//! through `ended` how the stream has ended, and can close (*cut*) it. A *dialler* is the task that opens a link to a
+//! node, and opens it again after its end.
 //!
 //! # Invariants
 //!
@@ -91,6 +94,8 @@ impl LinkMonitor {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counters = LinkCounters::default();
         let (link, mut frames_at_last_keepalive) = (self.link.clone(), 0);
+
+        // Two background jobs run for as long as the loop below polls them.
         let nudges = nudge(&link);
         tokio::pin!(nudges);
         let samples = sample_loss(self.shared.clone(), self.guard.clone(), link.peer);
@@ -129,9 +134,12 @@ impl LinkMonitor {
         let (table, peer) = (&self.shared.table, self.link.peer);
         let mut dial_evidence = None;
         if why == Closed::ByPeer && peer.role.is_node() && self.shared.may_dial(peer.addr) {
-            // Meanwhile, the peer's last frames pass through the mailboxes.
+            // Try the peer's address briefly. Meanwhile, the peer's last frames pass through the mailboxes.
             dial_evidence = timeout(EVIDENCE_WAIT, evidence::ask(peer.addr)).await.ok();
         }
+
+        // Other code may have closed the link first, for another reason than `why`. `ended_by` returns the reason that
+        // counts, or `None` if the link was never up.
         table.close(&self.link, why);
         if peer.role.is_node() {
             self.note_failure(self.link.ended_by().unwrap_or(why));
@@ -139,11 +147,14 @@ impl LinkMonitor {
         // After such a fault, the connection is reset instead of closed in an orderly way.
         let needs_reset = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
         self.guard.cut(needs_reset);
-        // `ended_by` is set only for a link that was up. Its dialler may then connect again without a long pause.
+
+        // Wake the diallers (`changed`). If the link was up, its dialler connects again without a long pause.
         if self.link.ended_by().is_some() {
             self.shared.has_worked(peer.node);
         }
         self.shared.changed();
+
+        // Continue the search for evidence of death, with the result of the brief try above.
         if self.link.ended_by() == Some(Closed::ByPeer) && peer.role.is_node() {
             evidence::gather(&self.shared, peer, dial_evidence == Some(DialEvidence::Refused));
         }
@@ -183,8 +194,8 @@ async fn nudge(link: &Link) {
             let mut before = link.frames();
             loop {
                 sleep(pause).await;
-                let now = link.frames();
-                if std::mem::replace(&mut before, now) == now {
+                let after = link.frames();
+                if std::mem::replace(&mut before, after) == after {
                     break;
                 }
             }

@@ -128,6 +128,7 @@ impl Cluster {
         let local_address = self.local_way(node).await;
         match self.exchange(node, local_address.as_deref().unwrap_or(node), request, left).await {
             Err(NodeFailure::Unreached(why)) => {
+                // The node may have restarted with another address, so the next try reads its signpost again.
                 self.local.iter().for_each(|local| local.forget(node));
                 Err(NodeFailure::Unreached(why))
             }
@@ -149,14 +150,17 @@ impl Cluster {
 
     /// Sends a request to a node at the address `at`, and reads the response.
     async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
-        // Divide the time, by the rules in the module's header.
+        // Divide the time, by the rules in the module's header. With 30 s left, a repeatable request usually has a
+        // margin of 1 s, a share of 3 s, and a timeout of 4 s.
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
+        // The most that a repeatable request spends on this node. The rest is kept for other nodes.
+        let time_for_this_node = if self.is_hedged { left - margin / 4 } else { left / 2 };
+        let usual_share = if request.is_repeatable { time_for_this_node.min(self.share_max) } else { left - margin };
         // `timeout` is the time for which this client waits without progress. It includes `request.wait`, for which a
         // long poll asks the node to hold back its response.
-        let usable = if self.is_hedged { left - margin / 4 } else { left / 2 };
-        let usual_share = if request.is_repeatable { usable.min(self.share_max) } else { left - margin };
         let timeout =
             if request.is_repeatable { request.wait.saturating_add(usual_share + margin).min(left) } else { left };
+        // In HTTP's terms, a "safe" method is one that only reads.
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
         let share = if awaits_commit { left - margin } else { usual_share };
 
@@ -173,9 +177,10 @@ impl Cluster {
             Unreached { is_late: true, is_unresolved, ..Unreached::new(format!("{what} within {limit:.1?}"), sent) }
         };
         let (begin, mut outage) = (Instant::now(), None);
-        // A stalled transfer ends the exchange only once this future has ended, too. Normally it ends immediately. For
-        // a write that awaits its commit, it ends when the node fails a read, whose error becomes `outage`. These reads
-        // use another connection, so it also ends if the write's own connection delivers nothing.
+        // Normally, the client gives up after `timeout` without progress, and this future is ready immediately. A write
+        // that awaits its commit must wait longer, so it gives up only when this future also shows that the node is
+        // unhealthy. Either the node fails a read, whose error becomes `outage`, or the write's own connection delivers
+        // nothing. The reads cannot show the latter, because they use another connection.
         let unhealthy = async {
             if awaits_commit {
                 let loss = tokio::time::timeout(left, self.wait_for_loss_of_master(node, timeout));

@@ -8,6 +8,11 @@
 //! recent confirmation by the cluster (`remembered`), and the node's *own data*, which a stale read returns. The
 //! purpose of the request decides which of them is enough.
 //!
+//! A client may also send a *proof of the secret* in place of a token. It shows that the client has the cluster's
+//! secret, and the node's `Keyring` checks it without a look-up.
+//!
+//! A request enters at `KnownTokens::holder`, and then uses the `confirm_…` methods of the holder that it gets.
+//!
 //! # Invariants
 //!
 //! * A node with a quorum notices the end of a token that is in use within [`RECHECK_INTERVAL`], even if no client
@@ -81,13 +86,14 @@ enum TokenSource {
 
 /// The result of a look-up.
 enum TokenVerdict {
-    /// The token counts as valid up to the time `confirmed`.
+    /// The token counts as valid up to the time `confirmed`. That is usually the start of the look-up, but lies
+    /// slightly in the future if the verdict comes from `remembered`.
     Valid { token: ValidToken, source: TokenSource, confirmed: Instant },
     /// The cluster says that the token is not valid.
     Invalid,
     /// The cluster has not responded, and the token is not valid in the node's own data. The field is the error of the
     /// request to the cluster.
-    Absent(Error),
+    NotInOwnData(Error),
 }
 
 /// A client with a token that was valid when its request began.
@@ -152,7 +158,7 @@ impl KnownTokens {
                 self.refusals.add(hash, client_network, Instant::now());
                 Ok(Err(unauthorized(INVALID)))
             }
-            TokenVerdict::Absent(_) => Ok(Err(unconfirmed_token_error())),
+            TokenVerdict::NotInOwnData(_) => Ok(Err(unconfirmed_token_error())),
         }
     }
 
@@ -183,6 +189,7 @@ impl KnownTokens {
         });
         holders.retain(|_, holder| holder.strong_count() > 0);
         holders.insert((hash, source), Arc::downgrade(&holder));
+        // `vital` stops the node if this task panics, because the token would otherwise stay accepted.
         tokio::spawn(vital("the watch of a token", recheck_while_in_use(Arc::downgrade(&holder))));
         holder
     }
@@ -190,6 +197,7 @@ impl KnownTokens {
     /// Asks the cluster about the token with this hash, and the node's own data if the cluster does not respond.
     async fn look_up(&self, hash: TokenHash, purpose: RequestPurpose) -> Result<TokenVerdict, Error> {
         let begun = Instant::now();
+        // First ask the cluster, unless a stale read would have to wait for an election.
         let skips_cluster = purpose == RequestPurpose::StaleRead && !self.has_master().await;
         let error = if skips_cluster {
             Error::NoQuorum { maybe_applied: false, waited: TIMEOUT, master: None }
@@ -200,20 +208,22 @@ impl KnownTokens {
             }
         };
         let begun = Instant::now();
+        // The cluster has not responded, so read the node's own data.
         let local = match self.read_token(self.node.client().stale(), hash).await {
             Ok(Some((token, _))) => Some(TokenVerdict::Valid { token, source: TokenSource::OwnData, confirmed: begun }),
             // The quorum has returned during this look-up, so the cluster can tell whether the token has ended.
             Ok(None) if skips_cluster && self.has_master().await => {
                 return Ok(self.remember(hash, self.read_token(self.node.client(), hash).await?, begun));
             }
-            Ok(None) => return Ok(TokenVerdict::Absent(error)),
+            Ok(None) => return Ok(TokenVerdict::NotInOwnData(error)),
             // Even the stale read has failed. A node without the log has no data of its own, and may reach no node that
             // has.
             Err(_) => None,
         };
+
         let remembered = self.remembered(hash);
-        // The cluster has not responded. `remembered` is its recent confirmation, and `local` is the verdict of this
-        // node's own data, which is never enough for a change.
+        // `remembered` is the cluster's recent confirmation, and `local` is the verdict of this node's own data, which
+        // is never enough for a change.
         let verdict = match purpose {
             RequestPurpose::Change => remembered,
             RequestPurpose::Read => remembered.or(local),
@@ -226,7 +236,8 @@ impl KnownTokens {
         self.node.status().await.is_some_and(|status| status.master_fresh)
     }
 
-    /// Records the cluster's response to a look-up that began at `begun`.
+    /// Records the cluster's response to a look-up that began at `begun`. For a valid token, `answer` also has the time
+    /// until it expires.
     fn remember(&self, hash: TokenHash, answer: Option<(ValidToken, Duration)>, begun: Instant) -> TokenVerdict {
         let mut recently_valid = self.recently_valid.lock();
         let Some((token, left)) = answer else {
@@ -331,7 +342,7 @@ impl TokenHolder {
         match self.tokens.look_up(self.hash, purpose).await? {
             TokenVerdict::Valid { confirmed, .. } => Ok(confirmed),
             TokenVerdict::Invalid => Err(Error::Denied(INVALID.to_owned())),
-            TokenVerdict::Absent(error) => Err(error),
+            TokenVerdict::NotInOwnData(error) => Err(error),
         }
     }
 

@@ -72,6 +72,9 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
         }
         return Ok(response);
     }
+
+    // Without `wait`, the response is a stream, and the node limits the number of open streams. The first part is read
+    // here, so that an error can still become the status of the response.
     let permit = source.state.streams.take()?;
     let first = source.part(view, offset, Duration::ZERO).await?;
     let (head, removal) = (output_headers(attempt, first.offset), removal_header(&first, view, offset));
@@ -207,20 +210,25 @@ impl AttemptOutput {
         // continues.
         let early_copy = async {
             tokio::time::sleep(wait + SLOW_AFTER).await;
-            self.read_copy(view, offset)
-                .await
-                .filter(|part| part.offset <= offset || view.tail_bytes == Some(part.bytes.len() as u64))
+            let starts_early_enough = |part: &Part| part.offset <= offset;
+            let has_whole_tail = |part: &Part| view.tail_bytes == Some(part.bytes.len() as u64);
+            self.read_copy(view, offset).await.filter(|part| starts_early_enough(part) || has_whole_tail(part))
         };
         let original = tokio::select! {
             original = self.read_original(view, offset, wait) => original,
             Some(part) = early_copy => return Ok(part),
         };
+
+        // Use the node's response, unless the read has failed or the node has no log.
         let was_removed = original.as_ref().is_ok_and(|part| is_removed(part, view, offset));
         // The node has no log if the attempt has ended, and there is either no output at all or it was removed.
         let is_missing = |part: &Part| part.is_last && part.bytes.is_empty() && (part.offset == 0 || was_removed);
         if original.as_ref().is_ok_and(|part| !is_missing(part)) {
             return original;
         }
+
+        // Fall back to the copy. Without one, a task that has its record gets the node's empty response. For a task
+        // that is only in the history, an error explains why there is no output.
         match self.read_copy(view, offset).await {
             Some(part) => Ok(part),
             None if self.has_record || original.is_err() => original,
@@ -265,9 +273,11 @@ impl AttemptOutput {
             part = read => part?,
             () = stopping => return Ok(Part { offset, ..Part::default() }),
         };
+
+        // A node responds in the same way for an attempt that it has not begun as for one that has ended without
+        // output. If the attempt is still assigned, wait briefly, and return an empty part that is not the last.
         let has_no_log = part.is_last && part.bytes.is_empty() && part.offset == 0;
         if has_no_log && self.has_record && self.is_granted().await? {
-            // The node has not begun the attempt, or its end is not recorded yet.
             state.answer(self.client.wait(attempt.task, START_POLL.min(wait))).await?;
             return Ok(Part::default());
         }

@@ -3,6 +3,9 @@
 //! A test cluster runs all its nodes in the process of the test. Each node has its own actors (`NodeRuntime`) and its
 //! own threads for the application's code (`Threads`), so a test can pause or kill one node alone. `Recording` wraps a
 //! node's handlers and its client, so that the cluster can record what they do.
+//!
+//! A test creates an `InProcessNode` with `start`, may `pause` and `resume` it, as SIGSTOP and SIGCONT would a process,
+//! and ends it with `kill` or `shut_down`. A restart creates a new one on the same data directory.
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -38,7 +41,8 @@ pub(super) struct InProcessNode {
     pub(super) node: NodeId,
     pub(super) clock: Clock,
     pub(super) client: Client,
-    /// The switch that freezes the guards of `client`, also those that the test holds outside the node's threads.
+    /// While this is set, the lock guards and other guards of `client` do not notice that they are lost, as in a paused
+    /// process. This includes the guards that the test holds outside the node's threads.
     pause: Arc<Pause>,
     /// `None` if the node was killed or shut down.
     process: Option<NodeProcess>,
@@ -83,6 +87,7 @@ impl InProcessNode {
         let client_of_handlers = executor.client();
         let recorded_executor = Arc::new(Recording::new(executor, index, &cluster.recorder));
         let node_runtime = NodeRuntime::start(settings, recorded_executor).await.map_err(start::node_runtime)?;
+        // The recorder also follows the node's view of the master.
         tokio::spawn(cluster.recorder.clone().follow(index, node_runtime.mastership()));
 
         // The client needs the running node, so the handlers receive it only now, through a cell.
@@ -97,12 +102,12 @@ impl InProcessNode {
         Ok(Self { node, clock, client, pause, process, dying: None })
     }
 
-    /// Returns the node, unless it is stopped or paused.
+    /// Returns the node's actors, unless the node is stopped or paused.
     pub(super) fn running(&self) -> Option<&NodeRuntime> {
         self.process.as_ref().filter(|process| process.frozen.is_none()).map(|process| &process.node_runtime)
     }
 
-    /// Returns the runtime of the application's code, unless the node is stopped.
+    /// Returns the Tokio runtime of the application's code, unless the node is stopped.
     pub(super) fn runtime(&self) -> Option<&tokio::runtime::Handle> {
         self.process.as_ref().map(|process| process.threads.handle())
     }
@@ -145,6 +150,8 @@ impl InProcessNode {
         self.resume();
         let Some(NodeProcess { threads, hosts, node_runtime, .. }) = self.process.take() else { return };
         let began = std::time::Instant::now();
+        // Stop the application's actors, and then the node. A real node ends these waits early when its quorum is gone.
+        // Here the futures for that never resolve (`pending`), and there are no last calls to wait for.
         drain_actors(hosts, &self.client, &node_runtime, drain, std::future::pending).await;
         node_runtime.shutdown(drain.saturating_sub(began.elapsed()), std::future::pending(), async {}).await;
         threads.kill().wait().await;
@@ -193,6 +200,7 @@ fn runtime_settings(
     let invalid = |why: String| StartError::new(Diagnostic::new(Code::Config, why));
     offer.resources.check().map_err(|why| invalid(Diagnostic::from(Error::from(why)).message))?;
     let gpu_ids = gpus::choose(Some(offer.resources.gpus), Vec::new()).map_err(invalid)?;
+    // The join list has all initial nodes, except that the only initial node needs none.
     let is_alone = cluster.initial_nodes == 1 && index == 0;
     let join = (0..cluster.initial_nodes).filter(|_| !is_alone).map(|index| address(index).to_string());
     Ok(Settings {
@@ -200,6 +208,8 @@ fn runtime_settings(
         storage: Storage::Folder(cluster.folder.path().join(&offer.label)),
         transport: Transport::Memory { hub: cluster.hub.clone(), address: Some(address(index)) },
         join: join.collect(),
+        // A real node saves the join list and the addresses of other nodes for its next start. A test node starts
+        // without such notes.
         is_join_recalled: false,
         had_others: false,
         notes: actors::NoteFiles::default(),

@@ -16,6 +16,10 @@
 //! When the master checks whether a worker can take a task, it calls `with_margin`, and looks for the returned amounts
 //! in place of the task's own. The rule itself is in the function `margin`.
 //!
+//! In the worker's offer, the field `keeper_room` describes the resource holders that wait there, and `held_by_parents`
+//! has the resources of all waiting parents. `Resources::kept` selects the memory and the devices, which a waiting
+//! parent does not lend.
+//!
 //! # Invariants
 //!
 //! * The first resource holder that is deeper than all waiting ones needs no margin, so margins never block all
@@ -64,8 +68,8 @@ impl<'a> ResourceHolders<'a> {
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &WorkerLedger) -> Self {
         let mut resource_holders =
             Self { offer, all: HolderUsage::default(), by_depth: BTreeMap::new(), is_stalled: false };
-        // The offer has a `keeper_room` only while resource holders wait on the worker. It is the worker's report of
-        // their capacity, their greatest depth, and any stall.
+        // The worker sends this report only while resource holders wait there. It has the slots and CPUs that they can
+        // use without borrowing, their greatest depth, and any stall.
         if let Some(room) = offer.keeper_room {
             ledger.iter().filter(|it| it.takes_slot()).for_each(|it| resource_holders.take(&it.requirements));
             // The worker reports a stall with its number of resource holders. If the master counts another number, one
@@ -117,18 +121,21 @@ impl<'a> ResourceHolders<'a> {
 
         let borrows_nothing = self.all.has_room_for(requirements, capacity);
         let borrows_nothing_from_peers = peers.has_room_for(requirements, capacity);
-        // `deepest` is the greatest depth of a waiting resource holder. Failure hooks have a special depth above all
-        // others, which `as_parent` turns into the top level. It leaves any other depth unchanged.
+        // `deepest` is the greatest depth of a waiting resource holder.
         let is_first_deeper_task = peers.slots == 0 && requirements.depth > room.deepest;
+        // Failure hooks have a special depth above all others. So the first hook needs no margin, but further ones must
+        // not count as the children of waiting parents. `as_parent` turns their depth into the top level, and leaves
+        // any other depth unchanged.
         let is_deeper = requirements.depth.as_parent() > room.deepest;
 
         if borrows_nothing || is_first_deeper_task {
             None
         } else if borrows_nothing_from_peers || is_deeper {
-            // Any stall waives this margin.
+            // The task may be the child that a parent waits for, so it gets the small margin. Any stall waives it.
             (!self.is_stalled).then_some(Margin::Child)
         } else if self.is_stalled && room.is_overdue {
-            // The task would borrow from its peers. That is allowed only after the stall has lasted even longer.
+            // The task would borrow from its peers. That is allowed only once the stall is *overdue*: it has lasted so
+            // long that the children have had their chance.
             None
         } else {
             Some(Margin::All)

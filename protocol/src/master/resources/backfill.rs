@@ -18,16 +18,19 @@
 //! resources that stay with parents until the children of these parents have finished. The earmark of such a task is
 //! *weak*. It holds back only top-level tasks, so that children can still run and their parents can end.
 //!
-//! The *devices* are the GPUs and the custom resources. The *ledger* is the master's list of a worker's attempts. A
-//! `ResourceForecast` is built from it, and `Earmark::update` derives the latest start from the forecast. For each
-//! other task, the master then calls `lets_pass`, and `count` if the task starts.
+//! The *devices* are the GPUs and the custom resources. The master uses this file in three stages:
+//!
+//! 1. `ResourceForecast::new` computes when the worker's resources become free, from the worker's ledger of attempts.
+//! 2. `Earmark::update` decides how much to reserve, and derives the latest start from the forecast.
+//! 3. For each other task, `lets_pass` decides whether it may start at this worker. If it does, `count` records that.
 //!
 //! # Invariants
 //!
-//! * The reserved amounts shrink only when the task asks for less. Suppose that an earmark has collected a GPU and some
-//!   CPUs, and a short task borrows the GPU. An earmark that began anew would wait for a GPU again, and give up its
-//!   CPUs. A task can ask for less than before because its request may include a margin of memory and devices, which it
-//!   must leave for the children of waiting parents (M14).
+//! * An earmark keeps what it has reserved, even while another task borrows it. Suppose that an earmark has collected a
+//!   GPU and some CPUs, and a short task borrows the GPU. If the earmark were computed from scratch, it would wait for
+//!   a GPU again and give up its CPUs, because it collects devices first (`collected_from`).
+//! * The reserved amounts shrink only when the task asks for less. That can happen because the master may add a margin
+//!   of memory and devices to a request, for the children of waiting parents, and this margin changes (M14).
 
 use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
@@ -79,7 +82,8 @@ impl Earmark {
         let free_now = forecast.free(&forecast.used, &reserved_earlier);
 
         // Decide how much to reserve. If the devices are free and time limits show when the rest will be, everything is
-        // reserved immediately. Tasks that end in time can still use it.
+        // reserved immediately, and tasks that end in time can still use it. Otherwise the resources are reserved one
+        // after the other.
         let is_foreseeable =
             free_now.covers_devices(asked) && forecast.earliest_with(asked, &reserved_earlier).is_some();
         let to_reserve = if is_foreseeable { asked.clone() } else { collected_from(&free_now, asked) };
@@ -88,6 +92,8 @@ impl Earmark {
             self.kept.set(name, self.kept.get(name).max(to_reserve.get(name)).min(asked_amount));
         }
 
+        // `needs_parents_to_end` is true if the request can be met only after waiting parents have freed what they
+        // hold.
         self.is_weak = self.lacks_permits || forecast.offer.needs_parents_to_end(asked);
         self.is_complete = !self.is_weak && free_now.covers(asked);
 

@@ -1,5 +1,9 @@
 """Jobs: named sets of numbered tasks, which keep running after the program that added them has exited.
 
+A program calls ``job.add(resize, photos, close=True)``, and then iterates over ``job.results()``. If it is interrupted
+and runs again, the same ``add`` resumes the job instead of adding the tasks again. The job stores a *signature*, a hash
+of the task options, so that it cannot be resumed with other options.
+
 The first ``add`` of a handle creates or resumes the job (``_open``), and every ``add`` uploads its tasks in parts
 (``_upload``). The job is *open*, and accepts tasks, until it is closed or stops early. Requests carry the
 job's id as soon as it is known, so that a handle never acts on a later job with the same name.
@@ -106,17 +110,23 @@ class Job:
         Raises :class:`Conflict` if the job has different tasks or options. You can repeat the call after any error.
         """
         check_options(options, AddOptions)
+
+        # Divide the options among the job and its tasks. `settings` has the two parts "set" and "clear".
         nodes = self._http.place.nodes
         settings, dependencies = uploads.describe_settings(options, nodes), uploads.describe_dependencies(options)
-        # The hook and the dependencies belong to the job, so they are removed from the options of its tasks.
+        # The hook and the dependencies belong to the job. `given` keeps only the task options that are not `None`.
         task_options = given({**options, "on_failure": None, "after": None, "after_any": None})
         signature, closes = uploads.signature_of(task_options), options.get("close", False)
+
+        # Convert each input into the JSON of its task. This happens lazily, during the upload.
         calls = map(self._note_function, uploads.calls_of(kind, inputs))
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, task_options) for call in calls)
         # The hook of the job replaces a hook from the decorator of a task's function.
         if "on_failure" in settings["set"]:
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
+
         with self._adding:
+            # The first call opens the job. A later call must agree with it.
             opened = None
             if self._signature is None:
                 # The cluster reserves quota from the size of the first tasks. They are taken out of the iterator, and
@@ -130,9 +140,10 @@ class Job:
                 raise ValueError(f"only the first `add` can set the `total` of the job `{self.name}`")
             elif dependencies not in ({}, self._dependencies):
                 raise ValueError(f"only the first `add` can name the jobs for which the job `{self.name}` waits")
+
             numbers = self._upload(self._added + 1, tasks)
-            # `settings` has the two parts "set" and "clear". It is sent before "close", because the job may end as soon
-            # as it is closed, and must have its hook by then.
+            # The settings are sent before "close", because the job may end as soon as it is closed, and must have its
+            # hook by then.
             if any(settings.values()):
                 self._post("settings", settings)
             if closes:

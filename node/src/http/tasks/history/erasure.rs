@@ -2,7 +2,8 @@
 //!
 //! Suppose that a client erases `t42`, which had children and a failure hook. `t42` is the *named* task, and the others
 //! are its *related* tasks, which are erased with it. A task that cannot be erased yet, for example because it is still
-//! running, is *kept*. The *runs* of an idempotency key are all tasks that were submitted with it, and their replays.
+//! running, is *kept*. A request can also name an idempotency key. Its named tasks are then the key's *runs*: all tasks
+//! that were submitted with that key, and their replays.
 //!
 //! `erase_work` handles a key with `erase_key`, and ids with `erase_ids`. Both search for the related tasks, and then
 //! call `erase_named` and `erase_related`. The erasure is recorded in the log. If the request has `wait_ms`, `erase`
@@ -89,6 +90,7 @@ async fn erase_work(client: &Client, tasks: BTreeSet<TaskId>, key: Option<String
     if let Some(key) = key {
         erasure.erase_key(&key).await?;
     }
+    // Skip the ids that were already handled as runs of the key.
     let tasks = &tasks - &erasure.named;
     erasure.erase_ids(&tasks).await?;
     Ok(erasure.answer())
@@ -100,8 +102,11 @@ impl<'a> ErasureProgress<'a> {
         Self { client, search, by, named, count: 0, kept, related: 0, kept_related, replays }
     }
 
-    /// Erases all runs of a key, or none. A replay takes over the children of the run before it, and these children can
-    /// be found only through that earlier run. So the earlier runs are erased only after the newest run was erased.
+    /// Erases all runs of a key, or none.
+    ///
+    /// Suppose that `t1` had children and failed, and its replay `t5` has taken them over. These children can be found
+    /// only through `t1`. If `t1` were erased and `t5` kept, a repeated request would miss them. So the earlier runs
+    /// are erased only after the newest one.
     async fn erase_key(&mut self, key: &str) -> Result<(), Error> {
         let runs = self.search.runs_of(key).await?;
         let Some(&newest) = runs.last() else { return Ok(()) };
@@ -113,6 +118,7 @@ impl<'a> ErasureProgress<'a> {
                 return self.erase_related(related).await;
             }
         }
+        // A run is unfinished, or the cluster has refused to erase the newest one. So all runs are kept.
         self.named.extend(&runs);
         self.kept.extend(runs);
         Ok(())
@@ -202,6 +208,7 @@ async fn unfinished(client: &Client, tasks: &BTreeSet<TaskId>) -> Result<BTreeSe
 /// Erases tasks. The records of children are removed with their parent's record. The cluster cannot do that for
 /// archived children, so this function removes them.
 async fn erase_with_children(client: &Client, tasks: Vec<TaskId>) -> Result<Erased, Error> {
+    // A *family* is an archived task (`root`) with its descendants. It must be read before the erasure.
     let mut families = Vec::new();
     if archived::exist(client).await? {
         families = archived::families(client, &tasks, |task| task.has_children).await?;

@@ -6,14 +6,15 @@
 //! request. If the task returns its result while signals are queued, the state starts the next task from the starter,
 //! and moves the signals there.
 //!
-//! A started task is found by its key, like a replay, but does not hold that key as its own idempotency key. So its
-//! steps have other idempotency keys than the previous task's steps, and the mail service does not mistake the second
-//! digest for a repetition of the first.
+//! All tasks of `digest-ada` must be found by that key. But if the key were their idempotency key (`spec.once_key`),
+//! their steps would all send the same step keys, and the mail service would mistake the second digest for a repetition
+//! of the first. So a started task has no idempotency key. The key is stored in its option `origin` instead, where a
+//! replay also stores the key of its original. `key_of_work` returns a task's key from either place, and
+//! `newest_with_key` finds the newest task of a key, however it was created.
 //!
 //! Read `signal_with_start` first, which handles the request, and then `pass_on_signals`, which handles the end of a
-//! task. Both create tasks with `start`. The lookups in between serve submissions, searches and replays, because a
-//! started task is missing from the ordinary index of idempotency keys. `newest_with_key` finds the newest task of a
-//! key, however it was created, and `key_of_work` returns the key by which a task is found.
+//! task. Both create tasks with `start`. The lookups from `rival_of` to `later_task_of_key` serve submissions, searches
+//! and replays, which would not find a started task in the ordinary index of idempotency keys.
 //!
 //! `inbox` holds the signal queues of all tasks. An `Allowance` has the limits that new data must fit into: the
 //! cluster's quota, and the quotas of prefixes (`ceilings`). A `Step` is the context of the command that is being
@@ -69,9 +70,9 @@ pub struct SignalWithStart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Starter {
     next: Arc<TaskDefinition>,
-    /// The next number of the owner's signal queue, as it was when the state started the owner. That number grows when
-    /// a signal arrives or is taken, so a comparison shows whether either has happened. It is zero if a later request
-    /// has replaced the starter, or if the owner is a replay.
+    /// A signal queue has a counter, `next_number`, that grows whenever a signal arrives or is taken. This is its value
+    /// when the state started the owner, so a greater value shows that either has happened since. It is zero, which
+    /// skips that check, if a later request has replaced the starter, or if the owner is a replay.
     first_number: u64,
 }
 
@@ -97,6 +98,7 @@ impl State {
     ) -> Result<Answer, Refused> {
         let (SignalWithStart { name, id, value, .. }, key) = (request, check_startable(&request.task)?);
         let signal = QueuedSignal::new(name, id, value, self.time)?;
+        // `lifted` moves the tenant and the trace from the task's labels into its options.
         let starter = Starter::new(request.task.clone().lifted());
 
         // Find the newest task of the key.
@@ -126,7 +128,8 @@ impl State {
             }
         }
 
-        // The key has no unfinished task, so a new one is started, if the quota has room for it.
+        // The key has no unfinished task, so a new one is started. It must fit into the cluster's quota, into the share
+        // of that quota that tasks may take, and into the quota of its prefix (`ceilings`).
         let other_usage = self.usage_beside(&self.tasks);
         let ceilings = other_usage.ceilings();
         let allowance =
@@ -146,9 +149,9 @@ impl Tasks {
         let needs_next_task = |starter: &Starter| {
             // If another task of the key is unfinished, no further one may start.
             let has_rival = self.rival_of(done).is_some();
-            // The second condition says that a signal has arrived or was taken since the task was started. Without it,
-            // a task that never takes its signals would be started again forever.
-            workflows.inbox.queued(done) > 0 && workflows.inbox.next_number(done) > starter.first_number && !has_rival
+            // Without this check, a task that never takes its signals would be started again forever.
+            let has_queue_changed = || workflows.inbox.next_number(done) > starter.first_number;
+            workflows.inbox.queued(done) > 0 && has_queue_changed() && !has_rival
         };
         if let Some(starter) = starter.filter(|starter| needs_next_task(starter) && !is_on(Bug::EndDropsSignals)) {
             self.start(starter, Some(done), None, step);
@@ -162,6 +165,7 @@ impl Tasks {
     /// that one of the two has a starter. For example, a task has failed, and a later signal has started a new one. The
     /// failed task cannot be replayed meanwhile, because the key would then have two unfinished tasks.
     pub(in crate::tasks) fn rival_of(&self, ended: TaskId) -> Option<TaskId> {
+        // If no task has a starter, the lookup is skipped.
         let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
         let newest = self.newest_with_key(self.records.get(&ended)?.record().key_of_work()?)?;
         // `on_from` yields the ended task and its replays.
@@ -186,13 +190,15 @@ impl Tasks {
         self.newest_with_key(key).filter(is_own_origin)
     }
 
-    /// Returns the newest task of a dead task's key, if signals have started other tasks for that key since. A replay
-    /// of the dead task must recognise duplicates of the signals that this later task has received.
+    /// Returns the newest task of a dead task's key, if signals have started other tasks for that key since. For
+    /// example, `t1` has failed, and a later request has started `t2`. If a client then repeats that request, a replay
+    /// of `t1` must recognise the signal as a duplicate, so it needs the signal ids of `t2`.
     pub(super) fn later_task_of_key(&self, dead: TaskId) -> Option<TaskId> {
         let record = self.records[&dead].record();
         let key = record.key_of_work()?;
         let newest = self.newest_with_key(key).filter(|task| *task != dead)?;
         let has_starter = [dead, newest].iter().any(|task| self.workflows.starters.contains_key(task));
+        // A done task has lost its starter, so `last_started` covers that case.
         let is_started = has_starter || self.last_started(key).is_some();
         (is_started && self.is_of_kind(newest, &record.spec().kind)).then_some(newest)
     }
@@ -240,6 +246,7 @@ impl Tasks {
         let task = TaskDefinition { spec: starter.spec_without_key(), ..TaskDefinition::clone(&starter.next) };
         let added_bytes = starter.weight(&TaskId(0)) + signal.size() as u64;
         let room = allowance.quota.left(allowance.taken).checked_sub(added_bytes).ok_or_else(full)?;
+        // First the quota of the task's prefix, and then pauses, the cluster's quota and the share of tasks.
         self.check_ceiling(&task, allowance.ceilings)?;
         self.check_one(task, allowance.pauses, room, allowance.share.with(added_bytes))
     }
@@ -253,8 +260,8 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let TaskDefinition { spec, plan, options } = &*starter.next;
-        // A task's *origin* names the first task of its work, and that task's key. The new task is its own origin, so
-        // it can be found by the key without holding it.
+        // The new task is its own origin: the option has the id that `create` is about to assign, and the key. So the
+        // task can be found by the key, although it has no idempotency key.
         let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
         let options = Options { origin: Some(Box::new(origin)), ..options.clone() };
         let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);
@@ -299,6 +306,7 @@ impl Row for Starter {
 
     /// A starter uses as much quota as its task, so the state can start that task without checking the quota.
     fn weight(&self, _: &TaskId) -> u64 {
+        // An undo record also stores a task for later, so the same formula applies.
         undo::weight(&self.next)
     }
 }

@@ -19,6 +19,13 @@
 //! Neither function searches. They take their next task from the indexes in `Recalls`, which `set_indexed` and the
 //! `review` functions update after each change.
 //!
+//! The methods belong to `Permits`, and use these of its other fields:
+//!
+//! * `tasks` has each task with its stage. `move_to` changes that stage, and `line_up` puts a task into its lines.
+//! * `lines` has the line of each limit, and `accounts` counts the permits that are in use.
+//! * `keyed` has the line of each key, and `busy` the task that has the key.
+//! * `needs` knows which needs are blocked, and `gates` knows how many further members each job may start.
+//!
 //! # Invariants
 //!
 //! * Every index is derived from the tasks, the limits and the blocked needs.
@@ -110,7 +117,8 @@ impl Permits {
         self.change_needs(|needs| needs.offer(node, offer));
     }
 
-    /// Starts to withhold permits from tasks that no worker can run.
+    /// Starts to withhold permits from tasks that no worker can run. Until this is called, the offers of workers block
+    /// no need.
     pub(super) fn follow_offers(&mut self) {
         self.change_needs(Needs::follow_offers);
     }
@@ -154,13 +162,13 @@ impl Permits {
         is_paused
     }
 
-    /// Adds a task to the indexes of its stage if `is_new` is true, and otherwise removes it from them. `task.names`
+    /// Adds a task to the indexes of its stage if `is_added` is true, and otherwise removes it from them. `task.names`
     /// are the names of its limits.
-    pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
-        // `gates` has the corresponding indexes for the members of jobs.
-        self.gates.set_indexed(id, task, stage, is_new);
+    pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_added: bool) {
+        // `gates` has the corresponding indexes for the tasks of jobs.
+        self.gates.set_indexed(id, task, stage, is_added);
         let entry = (task.need.clone(), id);
-        match (stage, is_new) {
+        match (stage, is_added) {
             (PermitStage::Admitted, true) => {
                 self.recalls.by_need.insert(entry);
                 for name in &task.names {
@@ -173,7 +181,7 @@ impl Permits {
                     self.recalls.by_limit.remove(&(name.clone(), task.position(id)));
                 }
             }
-            (PermitStage::Standby, _) => set_membership(&mut self.recalls.by_need, &entry, is_new),
+            (PermitStage::Standby, _) => set_membership(&mut self.recalls.by_need, &entry, is_added),
             (PermitStage::Paused, true) => drop(self.recalls.paused.insert(entry)),
             (PermitStage::Paused, false) => drop(self.recalls.paused.remove(&entry)),
             _ => return,
@@ -184,6 +192,7 @@ impl Permits {
     /// Records whether the first task in a limit's line has a higher priority than an admitted task whose permit it
     /// needs.
     pub(super) fn review_line_priority(&mut self, name: &Arc<str>) {
+        // While the limit has a free permit, no task needs the permit of another.
         let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
         let last_admitted = if has_room { None } else { last_with_limit(&self.recalls.by_limit, name) };
         let first_waiting = || first(&self.lines, name);
@@ -191,7 +200,8 @@ impl Permits {
         let is_overtaken =
             last_admitted.is_some_and(|last| first_waiting().is_some_and(|next| next.priority < last.priority));
         set_membership(&mut self.recalls.overtaken, name, is_overtaken);
-        // The same change may decide whether this limit's admitted tasks are put on standby if they find no worker.
+        // The same change may make the limit *contested*: a task in its line might find a worker although an admitted
+        // task finds none. Such an admitted task is then put on standby.
         self.review_contest(name);
     }
 
@@ -222,7 +232,7 @@ fn first_with_need(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requi
     tasks.get_next(&(need.clone(), TaskId(0))).filter(|(found, _)| found == need).map(|(_, id)| *id)
 }
 
-/// Returns the last of the tasks with this limit.
+/// Returns the task with this limit that comes last in the order of the line, and so has the lowest priority.
 fn last_with_limit(tasks: &OrdSet<(Arc<str>, LinePosition)>, name: &Arc<str>) -> Option<LinePosition> {
     // This position comes after all tasks, even after those with the lowest priority.
     let end = (name.clone(), LinePosition::after(i32::MIN));
