@@ -63,8 +63,8 @@ impl Gateway {
             self.refuse_if_client_is_ahead(&hello)?;
         }
 
-        // Open or resume the session in the cluster. The handshake continues in `on_connected`. The time limit of the call
-        // is two thirds of the session's timeout.
+        // Open or resume the session in the cluster. The handshake continues in `on_connected`. The time limit of
+        // the call is two thirds of the session's timeout.
         let label = format!("zookeeper {}", connection.peer);
         let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
         connection.phase = ConnectionPhase::Calling(ClusterCall::Connect(hello, timeout, self.now));
