@@ -12,8 +12,9 @@
 //!   member, which should then *renew* its identity, that is, join again under a greater one. `on_renewal_check`
 //!   declares it down if it has stayed silent.
 //!
-//! A parameter `name` is the identity of a member. Its `generation` is foca's counter of its refutations, which foca
-//! itself calls the incarnation. A suspicion applies to one generation.
+//! A member refutes a suspicion by raising its `generation`, so a suspicion applies to one generation. foca calls that
+//! counter `incarnation`, but it is unrelated to the restarts of a node. A parameter `name` is the member's whole
+//! `Identity`, which includes its node id and its address.
 //!
 //! # Invariants
 //!
@@ -38,11 +39,12 @@ use crate::packet::Message;
 impl Engine {
     /// Begins to probe a member again that has missed a probe of this node.
     pub(super) fn accuse(&mut self, now: Nanos, name: Identity, generation: u16) {
+        // The member stays in `accused` until it answers a probe, or is declared down.
         if self.is_suspect(&name, generation) && self.accused.insert(name.node) {
             self.timers.set(now + self.timing.probe_rtt, DueTimer::Recheck { name, left: RECHECKS - 1 });
             if self.is_confined() {
-                // This node reaches only the voters directly, and they may know that the member has left. So exchange
-                // the tables of members soon.
+                // A *confined* node reaches only the voters directly, so it may have missed the member's leave message.
+                // The voters may know of it, so exchange the tables of members soon.
                 self.sync_soon(now);
             }
         }
@@ -75,9 +77,11 @@ impl Engine {
     /// Records that the member with this identity was heard.
     pub(super) fn mark_heard(&mut self, now: Nanos, name: &Identity) {
         if self.is_present(name) {
+            // `contacts` has the members that were heard last, the latest first. The contact rule counts them.
             self.contacts.retain(|(node, _)| *node != name.node);
             self.contacts.push_front((name.node, now));
             self.contacts.truncate(2 * CONTACTS);
+            // A doubted member has shown that it is alive.
             self.doubted.entry(name.node).and_modify(|was_heard| *was_heard = true);
         }
     }
@@ -98,6 +102,8 @@ impl Engine {
             // The member has refuted the suspicion or is not accused any more, so the timer is dropped.
             self.stats.stale_suspicions += 1;
         } else if delays < DELAYS_MAX && !self.hears_others(now, suspect) {
+            // The silence may be this node's own fault, so delay the decision. The statistics count only the first
+            // delay.
             self.stats.held_suspicions += u64::from(delays == 0);
             self.timers.set(now + self.suspicion_time() / 4, DueTimer::Suspicion { timer, held: delays + 1 });
         } else {
@@ -145,6 +151,7 @@ impl Engine {
     /// Returns the time for a member to renew its identity. It answers directly and not by gossip, so the time grows
     /// little with the size of the cluster.
     fn time_to_renew(&self) -> Duration {
+        // `scale` is 1 for up to 16 nodes, and one more for each doubling.
         self.timing.suspicion * self.scale().min(2)
     }
 

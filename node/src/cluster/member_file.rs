@@ -101,6 +101,7 @@ pub(crate) async fn keep_updated(
             // stopping.
             let _ = tokio::task::spawn_blocking(move || member_file.write(&lines)).await;
         }
+        // In a small cluster, an update without a write is cheap, and needs no pause.
         if has_changed || seen.len() > SAMPLE {
             tokio::time::sleep(UPDATE_PAUSE).await;
         }
@@ -165,16 +166,19 @@ impl SavedMembers {
         // Keep the old lines that are still useful.
         let mut sample_size = 0;
         for line in &self.lines {
-            // An old line is dropped if its node is in another cluster, is listed above already, has lost its address
-            // to another node, or had no log and is forgotten by gossip.
             match in_gossip(line.node) {
+                // Dropped: the node is in another cluster, or the step above has dealt with it.
                 Some(seen) if seen.is_foreign || seen.holds_log() => {}
+                // A live member without the log stays in the sample, with its current addresses.
                 Some(seen) if seen.is_active => {
                     sample_size += 1;
                     lines.push(seen.line);
                 }
+                // Dropped: gossip has forgotten a member that had no log.
                 None if self.without_log.contains(&line.node) => {}
+                // Dropped: another node has taken the address.
                 _ if is_address_taken(line.link) => {}
+                // The node is down or has not been seen yet, and may return.
                 _ => lines.push(*line),
             }
         }
@@ -191,7 +195,8 @@ impl SavedMembers {
         }
         lines.truncate(LINES_MAX);
 
-        // `Part::Outside` is the role of a member that stores no log.
+        // Remember the members without the log (`Part::Outside`), because gossip cannot tell that after it has
+        // forgotten them.
         let is_without_log = |node: &NodeId| in_gossip(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
         self.without_log = lines.iter().map(|line| line.node).filter(is_without_log).collect();
         let has_changed = lines != self.lines;

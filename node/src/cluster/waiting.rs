@@ -3,12 +3,11 @@
 //!
 //! Suppose that two of three voters are down. Instead of a bare timeout, a client then gets "no quorum: 1 of 3 voters
 //! answer", with the names of the missing voters and a hint. A node also waits during the bootstrap, until the other
-//! nodes of its join list respond. *Foreigners* are nodes in gossip that belong to another cluster of the same name.
+//! nodes of its join list respond.
 //!
 //! `explain_no_master` builds the message from the replica's `Status`, and calls `in_words` if the bootstrap is
-//! waiting. `log_until_ready` logs that message while the node starts. `Status::master_fresh` is true if this node has
-//! heard from a working master recently. A node's *symptoms* are the faults that it reports about itself, such as a
-//! failing disk or link.
+//! waiting. `log_until_ready` logs that message while the node starts. The constants in capitals are remedies that
+//! several hints share: `MOVED` if the cluster has other addresses, and `LOST` with `RECOVER` if its data is lost.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -80,6 +79,7 @@ impl dyn NodeAccess {
     /// tries the causes in turn: this node is cut off, the bootstrap is waiting, no voter is known, enough voters
     /// respond but none leads, and finally that there is no quorum.
     fn explain_missing_master(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        // `master_fresh` is true if this node has heard from a working master recently.
         if let Some(cut_off) = self.cut_off().filter(|_| !status.master_fresh) {
             return cut_off;
         }
@@ -91,7 +91,8 @@ impl dyn NodeAccess {
                 .hint("try again; `tenure members` shows the known nodes");
         }
 
-        // `reach` tells which nodes respond to this node, by gossip or over a link.
+        // `foreigners` are the nodes in gossip that belong to another cluster of the same name. `reach` tells which
+        // nodes respond to this node, by gossip or over a link.
         let (members, foreigners, reach) = (self.members(), self.foreigners(), self.reach());
         let presence = |node| members.iter().find(|member| member.node == node).map(|member| member.presence);
         let voters = self.known_voters(status, &members);
@@ -106,8 +107,9 @@ impl dyn NodeAccess {
         let quorum_size = voters.len() / 2 + 1;
         let master = status.leader.map(|node| name_of(&members, node));
 
-        // Enough voters respond, but this node knows that its log lacks a committed entry, so it votes only for a log
-        // that can hold that entry. Such a log may exist only on a voter that does not respond.
+        // A quorum may respond and still elect no master. If this node knows of a committed entry that its log `lacks`,
+        // it votes for no candidate whose log ends before that entry. The only suitable candidate may be a voter that
+        // does not respond.
         let has_quorum = responding.len() >= quorum_size;
         let may_need_absent_voter = has_quorum && master.is_none() && !unresponsive_voters.is_empty();
         if let Some(index) = status.lacks.filter(|_| may_need_absent_voter) {
@@ -180,6 +182,7 @@ impl dyn NodeAccess {
     /// Returns the error for a node that cannot reach a master that works for the other nodes.
     fn cut_off(&self) -> Option<Diagnostic> {
         let own = self.identity();
+        // These are the faults that this node has last published about itself.
         let found = self.last_alarms(own.node).symptoms;
         let master = found.cut_off_from?;
         let name = self.name_of(master);
@@ -189,7 +192,8 @@ impl dyn NodeAccess {
         Some(cause.into_iter().fold(diagnostic, Diagnostic::cause).master(Some(name)))
     }
 
-    /// Returns the symptoms of the voters and of this node, in words.
+    /// Describes the *symptoms* of the voters and of this node: the faults that each reports about itself, such as a
+    /// failing disk or link.
     fn symptoms_of(&self, voters: &[NodeId], members: &[Member]) -> Vec<String> {
         let own = self.identity().node;
         let is_relevant = |member: &&Member| {

@@ -4,11 +4,15 @@
 //! finished in that hour. It sends the gap to another node, whose store returns the newest part as an excerpt
 //! (`fetch`). It stores the excerpt as a segment (`fill`), and repeats this with the rest of the gap.
 //!
-//! Tasks are divided into three classes: common tasks, dead tasks and runs of schedules. A *series* holds the history
-//! of one class, in files called *segments*, and new tasks go to its `open` segment. A `Segment` value, also called the
-//! *head*, only describes such a file. Its `whole` returns the encoded tasks in the file's `records` if all are intact.
+//! `wanted` and `fill` run on the node with the gap, and `fetch` on the node that supplies it.
 //!
-//! Finished tasks have serial numbers. A segment or a gap covers those after `after`, up to and including `last`.
+//! The history numbers the tasks in the order in which they finish. A segment, a gap and a request each cover a range
+//! of these `serial` numbers, which excludes its bound `after` and includes its bound `last`. For example, a gap after
+//! 100 up to 900 may get an excerpt after 600 up to 900, which leaves a gap up to 600.
+//!
+//! Common tasks, dead tasks and runs of schedules are kept apart. Each of these classes has its own *series* of files,
+//! the *segments*, and new tasks go to the series' `open` segment. A `Segment` value is only the *head* that describes
+//! such a file. The tasks themselves are in the file's `records`.
 //!
 //! # Invariants
 //!
@@ -29,11 +33,12 @@ impl HistoryStore {
     /// common tasks, and within a class the newest gap first.
     pub(in crate::task_history) fn wanted(&self) -> Vec<Wanted> {
         // A reply may have twice the size of a segment, because a full segment exceeds that size by one record, and
-        // should not be split. Gaps below a series' `floor` are skipped: its limits of age and size have removed those
-        // tasks.
+        // should not be split.
         let (bytes, mut wanted) = (2 * self.segment_max, Vec::new());
         // Nothing is wanted until the files are known to belong to this node's cluster (`has_joined`).
         for series in self.series.iter().rev().filter(|_| self.has_joined) {
+            // The limits of age and size have removed the tasks up to the series' `floor`, so gaps below it are
+            // skipped.
             for gap in series.gaps().take_while(|gap| gap.last.serial > series.floor.serial) {
                 wanted.push(Wanted { class: series.class, after: gap.after.max(series.floor), last: gap.last, bytes });
             }
@@ -57,6 +62,7 @@ impl HistoryStore {
                     series.gaps().find(|gap| (gap.after.serial + 1..=gap.last.serial).contains(&wanted.last.serial));
                 return Ok(HistoryReply::Missing(own_gap.map(|gap| gap.cause)));
             };
+            // `whole` verifies the records, and returns the encoded tasks if all are intact.
             if let Ok(records) = series.records(&segment)
                 && let Some(bodies) = segment.whole(&records)
             {

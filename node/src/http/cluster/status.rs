@@ -49,6 +49,7 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult
     let run_checks = readiness::checks(&*state.node, Duration::ZERO);
     let ((voters, learners), version, checks, pauses) =
         futures_util::join!(voters_and_learners(&state, &status), version(&state, &status), run_checks, state.pauses());
+    // `pauses` has the paused task types and the drained workers. `still_drained` leaves out the removed nodes.
     let drained = state.still_drained(pauses.workers).await;
     let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
 
@@ -204,6 +205,7 @@ fn counts(summary: &Summary, cancelled: u64) -> Counts {
     }
 }
 
+/// Lists the nodes that gossip sees or that have a session, or streams the changes of the sessions.
 async fn members(
     state: HttpState,
     headers: HeaderMap,
@@ -214,6 +216,7 @@ async fn members(
         return watch_members(&state, state.client(&headers)).map(CustomResponse::other);
     }
     let status = state.node.status().await.ok_or_else(not_running)?;
+
     // The sessions are optional here. Without a quorum they are missing, but the members from gossip are still
     // returned.
     let client = state.node.client().timeout(TIMEOUT);
@@ -221,11 +224,14 @@ async fn members(
         Ok(StateAnswer::Nodes(nodes)) => nodes,
         _ => Vec::new(),
     };
+    // The resources in use at each node. They are read only if some node offers resources.
     let used = if sessions.iter().any(|view| !view.offer.resources.is_empty()) {
         UsedResources::read(&client.stale()).await.unwrap_or_default()
     } else {
         UsedResources::default()
     };
+
+    // List the nodes that gossip sees. Each takes its session out of `sessions`.
     let mut sessions: BTreeMap<NodeId, WorkerView> = sessions.into_iter().map(|view| (view.node, view)).collect_tree();
     let mut list: Vec<types::Member> = Vec::new();
     // `foreigners` are the nodes that belong to another cluster. `reach` says which nodes this node can reach, and
@@ -252,10 +258,13 @@ async fn members(
         state: Some(reach.presence(view.node, Presence::Unreachable).into()),
         ..unlisted_member(view, &status)
     }));
+
+    // Mark the drained nodes.
     let drained = state.still_drained(state.pauses().await.workers).await;
     let drained: BTreeSet<String> = drained.iter().map(ToString::to_string).collect();
     list.iter_mut().for_each(|member| member.is_drained = drained.contains(&member.node));
-    // For each node that reports a failing task type, add how long it has been failing.
+    // For each node that reports a failing task type, add how long it has been failing. In the nested options of a
+    // member, `None` omits the JSON field, and `Some(None)` makes it null.
     if list.iter().any(|member| matches!(member.failing, Some(Some(_)))) {
         let now = summary(&state).await.map(|summary| summary.time);
         for failing in list.iter_mut().filter_map(|member| member.failing.as_mut()?.as_mut()) {
@@ -300,6 +309,8 @@ fn listed_member(member: Member, session: Option<&WorkerView>, status: &replica:
     }
 }
 
+/// Returns the disk usage that a node has published. `disk_percent` is set only while the node raises an alarm about
+/// it.
 fn disk(alarms: &Alarms) -> Option<types::MemberDisk> {
     let disk = alarms.disk_use?;
     Some(types::MemberDisk::new(disk.percent, disk.total_mib.saturating_mul(1 << 20), alarms.disk_percent.is_some()))

@@ -8,7 +8,9 @@
 //! client follows the claim with further requests. Any other claim is answered when it is granted, or fails after
 //! `wait_ms`.
 //!
-//! The handlers share these helpers from other modules:
+//! Read `claim` and `follow` first. `Question` and `StateAnswer` are the `Query` and the `Answer` of the replicated
+//! state, renamed to keep them apart from HTTP's queries and responses. The handlers share these helpers from other
+//! modules:
 //!
 //! * `state.answer` awaits a call to the cluster, and converts its error for HTTP. `state.await_change` does the same
 //!   for a call that waits for a change, and ends that wait with an error during an outage.
@@ -89,7 +91,6 @@ async fn claim(
     let value = bytes(new.value, new.value_encoding.as_ref())?;
     let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
 
-    // With `stay`, the response does not wait for the grant, and the claim stays in the queue.
     let client = state.client(&headers);
     let (claim, claim_state) = if let Some(key) = IdempotencyKey::from_request(&state, &client, &headers).await? {
         claim_with_key(&state, (&client, &headers), key, request).await?
@@ -155,6 +156,7 @@ async fn claim_with_key(
             }
             response
         }
+        // The claim is granted, and its item or round is needed.
         _ => client.read(Question::Claim { right: right.clone(), claim }).await,
     };
 
@@ -171,8 +173,8 @@ async fn claim_with_key(
 /// Returns the error for a claim whose wait has ended without a grant. It names a current holder's fencing token, if
 /// there is one.
 async fn not_granted<T>(state: &HttpState, client: &Client, right: &RightId) -> HandlerResult<T> {
-    let newest = page(client, right, Fence(0)).await.ok().and_then(|mut view| view.holders.pop());
-    let fence = newest.map_or(Fence(0), |holder| holder.fence);
+    let last_on_first_page = page(client, right, Fence(0)).await.ok().and_then(|mut view| view.holders.pop());
+    let fence = last_on_first_page.map_or(Fence(0), |holder| holder.fence);
     explained(state, client, right, Err(Error::Held { fence })).await
 }
 
@@ -237,6 +239,7 @@ async fn show(
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
     let response = state.answer(client.read_if_known(Question::Waiters(right))).await?;
     let claims: Vec<(ClaimId, SessionId)> = response.unwrap_or_default();
+    // The id of a claim is the revision at which it was made, and this node notes when it has seen each revision.
     let times = state.revision_times.lock();
     let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
         claim: claim.to_string(),
@@ -256,6 +259,8 @@ async fn follow(
     let mut wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let claim = claim_id(&id)?;
     let client = state.client(&headers);
+
+    // A client that holds the claim names its session in `held_by`, to learn when it loses the claim.
     if let Some(holder) = query.held_by.as_deref() {
         // The query is answered only when the claim has ended.
         let question = Question::AwaitEnd { session: session(holder)?, claims: vec![claim] };
@@ -265,9 +270,11 @@ async fn follow(
             Ok(Err(error)) => return Err(error),
         }
     }
+
+    // Wait for the grant, unless the request has no time for that.
     let question = Question::AwaitClaim { right: right.clone(), claim };
-    let waits = tokio::time::timeout(wait, state.await_change(&headers, long(&client, question)));
-    let response = if wait.is_zero() { None } else { waits.await.ok() };
+    let await_grant = tokio::time::timeout(wait, state.await_change(&headers, long(&client, question)));
+    let response = if wait.is_zero() { None } else { await_grant.await.ok() };
     let response = match response {
         Some(response) => response?,
         // If the wait has brought no response, either the claim is still waiting or the cluster has no quorum. This

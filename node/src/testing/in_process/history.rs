@@ -89,6 +89,7 @@ impl History {
     /// If the check fails.
     #[track_caller]
     pub fn assert_single_master_per_epoch(&self) -> &Self {
+        // All nodes must have named the same leader for an epoch.
         let mut leaders: BTreeMap<Epoch, BTreeSet<NodeId>> = BTreeMap::new();
         for view in &self.seen.views {
             leaders.entry(view.mastership.epoch).or_default().extend(view.mastership.leader);
@@ -96,6 +97,8 @@ impl History {
         for (epoch, leaders) in &leaders {
             assert!(leaders.len() <= 1, "epoch {epoch} has more than one master\n{}", self.describe_epoch(*epoch));
         }
+
+        // Only one node, given by its index, may have reported that it leads in an epoch.
         let mut masters: BTreeMap<Epoch, usize> = BTreeMap::new();
         for view in self.seen.views.iter().filter(|view| view.mastership.role == Role::Leader) {
             let epoch = view.mastership.epoch;
@@ -118,7 +121,7 @@ impl History {
         for view in self.task_views() {
             // The positions of the `Done` events in the task's own list of events.
             let recorded: Vec<usize> =
-                (0..view.history.len()).filter(|line| matches!(view.history[*line].what, HistoryEvent::Done)).collect();
+                (0..view.history.len()).filter(|at| matches!(view.history[*at].what, HistoryEvent::Done)).collect();
             assert!(
                 recorded.len() <= 1,
                 "{} results of {} were recorded\n{}",
@@ -126,9 +129,9 @@ impl History {
                 view.id,
                 self.describe_task(view.id)
             );
-            if let [line] = recorded[..] {
-                let attempt = Attempt { task: view.id, number: view.history[line].attempt };
-                let is_last = !view.history[line..].iter().any(|line| matches!(line.what, HistoryEvent::Assigned(_)));
+            if let [done_at] = recorded[..] {
+                let attempt = Attempt { task: view.id, number: view.history[done_at].attempt };
+                let is_last = !view.history[done_at..].iter().any(|it| matches!(it.what, HistoryEvent::Assigned(_)));
                 assert!(is_last, "{} was granted after its end\n{}", view.id, self.describe_task(view.id));
                 assert!(started.contains(&attempt), "{attempt} was never started\n{}", self.describe_task(view.id));
             }
@@ -176,6 +179,7 @@ impl History {
     /// If the check fails.
     #[track_caller]
     pub fn assert_linearizable(&self) -> &Self {
+        // Each `check` returns the number of keys or tasks that it has skipped as too complex.
         let too_complex = match (self.registers().check(RegisterModel::of), self.task_acts().check(|_| TaskModel)) {
             (Ok(keys), Ok(tasks)) => keys + tasks,
             (Err(why), _) => panic!("the answers about keys are not linearizable: {why}"),
@@ -241,7 +245,8 @@ impl History {
             }
         }
         // These tasks were submitted by a call without a response, or by another client. Their delivery guarantee is
-        // unknown, so each gets one possible submission for either guarantee.
+        // unknown, so each gets a submission for either guarantee. An act without an end need not have happened, so the
+        // checker may choose the one that fits.
         let without_submission: Vec<TaskId> =
             acts.iter().map(|(task, _)| *task).filter(|task| !with_submission.contains(task)).collect();
         for task in without_submission {
@@ -400,6 +405,7 @@ fn acts_of_call(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) ->
             };
             vec![(*task, TaskAct::Cancel(answer))]
         }
+        // Any read that returns a task is a `Look`, which shows the state that the task had during the call.
         (CallWork::Read(..), Some(Answer::Task(view))) => {
             observed_stage(view, fence).map(|stage| (view.id, TaskAct::Look(Some(stage)))).into_iter().collect()
         }

@@ -26,8 +26,8 @@ pub(super) struct PartnerSearch {
     asked: Option<(PeerProcess, Vec<FileRef>)>,
     /// The last refusal of a voter.
     refusal: Option<String>,
-    /// True if some voter may still take a file, because it has responded, or is drained and was not asked. If it stays
-    /// false, all asked voters have refused, and no transfer is tried.
+    /// True if some voter may still take a file: one that has responded, or a drained one that `choose_voters` has left
+    /// out. If this stays false and a voter has refused, the search fails without trying a transfer.
     has_candidate: bool,
 }
 
@@ -36,8 +36,11 @@ impl PartnerSearch {
         Self { files, intent, voters: VecDeque::new(), asked: None, refusal: None, has_candidate: false }
     }
 
-    /// Lists the voters to ask. If only some voters are drained, a hand-over does not ask those: a copy that one of
-    /// them has already would end the search before the file was offered to a voter that stays.
+    /// Lists the voters to ask.
+    ///
+    /// A drained voter may soon leave, too, so a hand-over prefers the others. It does not even ask the drained ones:
+    /// if one of them had a copy already, it would become the partner before the file was offered to a voter that
+    /// stays. If all voters are drained, there is no better choice, and all are asked.
     fn choose_voters(&mut self, cx: &StepContext<'_>) {
         // These are the other voters that are up, the best partner first. The argument only breaks ties.
         self.voters = cx.ranked_voters(0).into();
@@ -79,7 +82,9 @@ impl Procedure for PartnerSearch {
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match (self.asked.take(), response) {
+            // The response to `begin`.
             (None, Response::Voters(_)) => self.choose_voters(cx),
+            // A voter says where it has each file. If it is at that voter or in the store, it has a partner.
             (Some((voter, files)), Response::Locations(locations)) => {
                 self.has_candidate = true;
                 for (file, location) in files.iter().zip(locations) {

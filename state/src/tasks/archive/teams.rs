@@ -6,13 +6,14 @@
 //! quota, or its data takes half of it. `next_team_sweep` returns the time of the next one, and `sweep_team` runs it.
 //!
 //! The disk space for a team's results within their retention period is limited. At that limit, further results stay in
-//! memory, where they fill the team's quota, and the team's new tasks are refused. *Acknowledged* results, which their
-//! clients have confirmed, are the exception. They count against the quota only while the archive accepts the team's
-//! results, and can be evicted otherwise.
+//! memory, where they fill the team's quota, and the team's new tasks are refused.
 //!
-//! A team is identified by the `index` of its prefix among the quotas, and a `Ceiling` is its quota with its usage.
-//! `Pressure` carries the cluster's quota, the size of its other data and the current time. The *catalog* is the
-//! replicated list of the archive's bundles.
+//! A result is *acknowledged* once its client has confirmed that it has received it. Such a result waits for the
+//! archive like any other, and counts against the quota meanwhile. But while the archive accepts none of the team's
+//! results, it may be evicted instead, and so does not count (`charge_for_acknowledged`).
+//!
+//! A team is identified by the `index` of its prefix among the quotas. `Pressure` carries the cluster's quota, the size
+//! of its other data and the current time. The *catalog* is the replicated list of the archive's bundles.
 //!
 //! # Invariants
 //!
@@ -77,6 +78,7 @@ impl Tasks {
     /// Returns true if the archive takes further results of this team.
     pub(super) fn archives_team(&self, index: usize) -> bool {
         let catalog = &self.archive.catalog;
+        // Compare the team's bytes in the archive with a multiple of its quota.
         let has_room = catalog.disk_by_prefix.at(index) < self.prefix_quotas.at(index).saturating_mul(DISK_QUOTAS);
         self.version >= Version::V11 && catalog.is_on() && has_room
     }
@@ -100,7 +102,7 @@ impl Tasks {
     }
 
     /// Returns the time at which the results of this team should be archived: zero for immediately, and `None` if no
-    /// sweep is needed.
+    /// sweep is needed. `team` has the team's quota, and the bytes that are `taken` of it.
     fn sweep_time(&self, index: usize, team: Ceiling<'_>, pressure: Pressure) -> Option<ClusterTime> {
         let (catalog, bytes) = (&self.archive.catalog, self.records.results_by_prefix().bytes_of(index));
         let is_short_of_memory = bytes > team.quota / 8
@@ -124,6 +126,9 @@ impl Tasks {
             freed += self.archive_record(portion[archived], pressure);
             archived += 1;
         }
+
+        // If neither limit has cut the portion short, the results that remain cannot be archived yet. Without a pause,
+        // the next sweep would be due immediately, and would visit them in vain.
         let has_visited_all = archived == portion.len() && archived < MAX_EXPIRED_PER_COMMAND;
         match self.records.results_by_prefix().bytes_of(index) {
             bytes @ 1.. if has_visited_all => {

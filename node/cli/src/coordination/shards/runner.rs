@@ -33,7 +33,8 @@ pub(super) struct ShardRunner<'a> {
     count: u32,
     grace: Duration,
     pub(super) output: &'a Output,
-    /// The process that the local node watches in place of all guardians.
+    /// A helper process that lives as long as any guardian. The local node ends a session when its processes have
+    /// ended, but watches only a few of them, so it watches this one in place of all guardians.
     sentinel: Sentinel,
     /// Limits the number of commands that start concurrently.
     starts: Semaphore,
@@ -51,7 +52,8 @@ pub(super) enum RunnerCommand {
     Kill,
 }
 
-type RunnerCommands = watch::Receiver<RunnerCommand>;
+/// The latest order for one shard.
+type Orders = watch::Receiver<RunnerCommand>;
 
 impl<'a> ShardRunner<'a> {
     /// Prepares to run a command for shards of a set that has `count` of them.
@@ -82,7 +84,7 @@ impl<'a> ShardRunner<'a> {
     }
 
     /// Keeps the command of a grant running until another order comes. Returns when all its processes have ended.
-    pub(super) async fn run(&self, shard: u32, fence: u64, mut orders: RunnerCommands) -> Result<(), Diagnostic> {
+    pub(super) async fn run(&self, shard: u32, fence: u64, mut orders: Orders) -> Result<(), Diagnostic> {
         let note = |text: &str| self.output.note(format!("shard {shard}: {text}"));
         note(&format!("granted with fencing token {fence}"));
         let (environment, mut pause) = (self.environment(shard, fence), Duration::ZERO);
@@ -111,16 +113,13 @@ impl<'a> ShardRunner<'a> {
     }
 
     /// Starts the command, unless the order to stop comes first.
-    async fn start(
-        &self,
-        environment: &[Variable],
-        orders: &mut RunnerCommands,
-    ) -> Result<Option<GuardedCommand>, Diagnostic> {
+    async fn start(&self, environment: &[Variable], orders: &mut Orders) -> Result<Option<GuardedCommand>, Diagnostic> {
         let _permit = tokio::select! {
             biased;
             () = wait_for_order(orders, RunnerCommand::Stop) => return Ok(None),
             permit = self.starts.acquire() => permit,
         };
+        // The guardian gets the session's expiry, and the time that the command has between SIGTERM and SIGKILL.
         let deadline = (*self.session.until().borrow(), self.grace);
         GuardedCommand::start(self.command, environment, deadline, GuardianWatch::Through(&self.sentinel))
             .await
@@ -128,7 +127,7 @@ impl<'a> ShardRunner<'a> {
     }
 
     /// Passes renewals, signals and orders on to a command until it has ended. Returns its exit code.
-    async fn supervise(&self, guarded: &mut GuardedCommand, orders: &mut RunnerCommands) -> Result<u8, Diagnostic> {
+    async fn supervise(&self, guarded: &mut GuardedCommand, orders: &mut Orders) -> Result<u8, Diagnostic> {
         // `until` is the time at which the session expires. The guardian needs each new value.
         let (mut until, mut signals) = (self.session.until(), self.signals.subscribe());
         // The session may have been renewed during the start.
@@ -139,6 +138,7 @@ impl<'a> ShardRunner<'a> {
                 ended = guarded.ended() => break ended?,
                 Ok(()) = until.changed() => guarded.set_expiry(*until.borrow_and_update()),
                 Ok(signal) = signals.recv() => guarded.forward(signal),
+                // `Stop` begins the grace period. From then on, only `Kill` is news.
                 () = wait_for_order(orders, if is_stopping { RunnerCommand::Kill } else { RunnerCommand::Stop }) => {
                     if *orders.borrow() == RunnerCommand::Kill {
                         break guarded.kill().await?;
@@ -152,12 +152,14 @@ impl<'a> ShardRunner<'a> {
         };
         match ended {
             GuardedEnd::Guarded(code) => Ok(code),
+            // The guardian itself was killed, so the command's processes may still be running.
             GuardedEnd::Unguarded => Err(self.lost("a process that supervises a command was killed")),
         }
     }
 
     /// Returns an error if a command that has ended without an order must not start again.
     fn check_restart(&self, guarded: &mut GuardedCommand) -> Result<(), Diagnostic> {
+        // The guardian may have stopped the command because the session is about to expire.
         if self.session.ends_within(self.grace) {
             return Err(self.lost(self.session.end_reason()));
         }
@@ -170,7 +172,7 @@ impl<'a> ShardRunner<'a> {
 }
 
 /// Waits for this order or a stricter one.
-async fn wait_for_order(orders: &mut RunnerCommands, least: RunnerCommand) {
+async fn wait_for_order(orders: &mut Orders, least: RunnerCommand) {
     let _ = orders.wait_for(|order| *order >= least).await; // A closed channel counts as such an order.
 }
 

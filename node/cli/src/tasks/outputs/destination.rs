@@ -12,13 +12,23 @@
 //! 4. It updates the modification times of the *sources*, the sent files, if the user has edited them while the command
 //!    ran. Otherwise `make` would overlook those edits (see `source_toucher.rs`).
 //!
-//! Each command returns its files as one tar file, which is called an *archive* here and is unrelated to the cluster's
-//! archive of tasks. A *result* is a returned file, and its *sent version* is the content that the command received
-//! under the same name, if any. Two lines *clash* if they return different content under one name. Tasks that are
-//! fetched without a job follow the same rules, with their ids in place of the lines.
-//!
 //! Read `commit` and `action_for` first. Most functions whose names begin with `note_` only collect warnings for the
 //! user.
+//!
+//! # An example
+//!
+//! Lines 3 and 7 are both sent `main.c`, and both return `main.c` and `out.txt`. Each command returns its files as one
+//! tar file, which is called an *archive* here and is unrelated to the cluster's archive of tasks. A returned file is a
+//! *result*, and its *sent version* is the content that the command received under the same name, if any.
+//!
+//! * Line 7 arrives first. The local `main.c` still has the sent version, so it is replaced without a backup.
+//! * Line 3 arrives. Its files are skipped, because the later line *owns* these names. If their content differs from
+//!   line 7's, the user is told that the lines *clash*.
+//! * The user edits `out.txt`, and attaches again. The receipts show that both archives were here before, so the edit
+//!   stays.
+//!
+//! Tasks that are fetched without a job follow the same rules. The code therefore compares a *rank*, which is the line
+//! or else the id of the task.
 //!
 //! # Invariants
 //!
@@ -61,7 +71,8 @@ pub(super) struct Destination {
     series: Option<Series>,
     /// True once `prepare` has run.
     is_prepared: bool,
-    /// For each name, the line whose version belongs here (its owner), and the line that has written it last.
+    /// For each name, two ranks. The *owner* is the greatest rank that this process has seen return the name. The *last
+    /// writer* is the rank whose file was written here last, possibly by an earlier process, according to its receipts.
     owners: Owners,
     /// The results that earlier commands have written here, according to their receipts.
     results: KnownResults,
@@ -227,9 +238,12 @@ impl Destination {
         }
     }
 
-    /// Forgets which files this process has written, if the archive belongs to a single task that is unrelated to the
-    /// previous one. `task wait --fetch` may name such tasks, and the results of one may be sources of the next. These
-    /// files must then not be mistaken for results of the next task.
+    /// Starts afresh for a task that is fetched alone (line 0), unless it belongs to the same schedule or job as the
+    /// previous one.
+    ///
+    /// For example, `task wait --fetch` names a task that generates `parser.c`, and then one that compiles it. For the
+    /// second task, that file is a source. If it still counted as a result that this process has written, step 4 would
+    /// ignore that it has changed.
     fn switch_to(&mut self, origin: &FileOrigin) {
         if origin.line == 0 && (origin.series.is_none() || origin.series != self.series) {
             self.touch_changed_sources();
@@ -321,12 +335,14 @@ impl Destination {
         name.ancestors().skip(1).find(|parent| !parent.as_os_str().is_empty() && self.root.join(parent).is_symlink())
     }
 
-    /// Returns true if a local file needs no backup before the result of a command with this version replaces it.
+    /// Returns true if a local file needs no backup: it still is the version that the command was `sent`, or it is the
+    /// unedited result of an earlier command that was sent the same version.
     fn is_disposable(&self, name: &Path, sent: SentVersion) -> bool {
         self.content_of(name)
             .is_some_and(|content| sent == SentVersion::Content(content) || self.results.contains(name, content, sent))
     }
 
+    /// Returns the hash of a local file. Everywhere in this module, a `content` is such a hash.
     fn content_of(&self, name: &Path) -> Option<u64> {
         sha256_of(&self.root.join(name)).map(short_hash)
     }
@@ -339,7 +355,8 @@ impl Destination {
         self.toucher = toucher;
         self.note_touches(outcomes);
         for receipt in std::mem::take(&mut self.awaiting_search) {
-            // Only a job needs the mark removed, because single tasks are fetched again in any case.
+            // Step 4 is complete for this archive. Only a job needs to record that, because single tasks are fetched
+            // again in any case.
             if self.receipts.is_some() {
                 self.store(&Receipt { awaits_search: false, ..receipt });
             }
@@ -360,13 +377,15 @@ impl Destination {
         }
     }
 
-    /// Returns true if a file that has changed since the sending is only a result, and not an edited source. That is so
-    /// if it has the content that this job wrote. For a file that was added to a sent directory, it is also so if an
-    /// earlier command of the same schedule or job has returned that content. The result of any other command may be a
-    /// source.
+    /// Returns true if a file that has changed since the sending is only a result, and not an edited source, so that
+    /// step 4 must leave it alone. The result of an unrelated command does not count, because it may be a source.
     fn is_unedited_result(&self, file: &ChangedFile) -> bool {
+        // The file is a result if it has the content that this job wrote under its name.
         let written = self.owners.written_content(&file.path);
+        // A file that is new in a sent directory (`added_to`) is also a result if an earlier command of the same
+        // schedule or job has returned its content.
         let series = self.series.as_ref().filter(|_| file.added_to.is_some());
+        // The file is read only if one of these two cases is possible.
         (written.is_some() || series.is_some())
             && self.content_of(&file.path).is_some_and(|content| {
                 written == Some(content)
@@ -387,7 +406,8 @@ impl Destination {
         }
     }
 
-    /// Notes the files that an earlier run of a line has returned, and that its new archive lacks.
+    /// Notes the *leftovers* of a line that was retried: the unedited files that its earlier run has returned, and that
+    /// its new archive lacks. They stay in the directory, so the user could mistake them for current results.
     fn note_leftovers(&mut self, new: &Receipt) {
         let Some(earlier) = self.receipts.as_ref().and_then(|all| all.last_of(new.line)) else { return };
         let returned = HashSet::<&Path>::from_iter(new.files.iter().map(ReceivedFile::name));
@@ -446,7 +466,8 @@ impl Destination {
         if !was_fetched_before {
             return FileAction::Write;
         }
-        // The archive was received before. It replaces the file of an earlier line, but must not revert an edit.
+        // The archive was received before. It replaces the file of an earlier line. If the file was last written for
+        // this line, or no writer is known, other content may be an edit, which must not be reverted.
         match self.owners.last_writer(name) {
             Some(writer) if writer > rank => FileAction::Skip,
             Some(writer) if writer < rank => FileAction::Write,

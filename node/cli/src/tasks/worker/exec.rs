@@ -108,7 +108,7 @@ pub(super) async fn run(args: ExecArgs, frame: &CommandFrame) -> Result<Exit, Di
                 has_registered = true;
                 frame.output.note(format!("runs tasks of kind `{}` for the node at {}", new.kinds[0], link.node()));
                 let (link, program, running) = (Arc::new(link), program.clone(), RunningAttempts::default());
-                let mut worker = ExecWorker { link, program, running, attempts: JoinSet::new(), responses: 0 };
+                let mut worker = ExecWorker { link, program, running, attempts: JoinSet::new(), poll_key: 0 };
                 if let Some(exit) = worker.serve(slots as usize, &mut interrupts).await {
                     return Ok(exit);
                 }
@@ -126,9 +126,9 @@ struct ExecWorker {
     program: Arc<Program>,
     running: RunningAttempts,
     attempts: JoinSet<()>,
-    /// The number of responses to polls that were read. As the idempotency key of a poll, it tells the node if a
-    /// response was lost.
-    responses: u64,
+    /// The idempotency key of the next poll, which grows with each response that is read. If the node sees the same key
+    /// twice, its response was lost, and it sends the same attempts again.
+    poll_key: u64,
 }
 
 impl ExecWorker {
@@ -163,12 +163,13 @@ impl ExecWorker {
                 && self.attempts.len() < slots + parent_count
                 && pending_poll.is_terminated()
             {
-                pending_poll.set(poll(&link, &running, (slots, self.responses), std::mem::take(&mut pause)).fuse());
+                pending_poll.set(poll(&link, &running, (slots, self.poll_key), std::mem::take(&mut pause)).fuse());
             }
 
             // Handle the next event.
             tokio::select! {
                 exit = interrupts.next() => {
+                    // The first signal lets the attempts finish, and the second one stops them.
                     if is_exiting {
                         self.stop_attempts().await;
                         self.leave().await;
@@ -197,6 +198,7 @@ impl ExecWorker {
                         pause = if response.is_leaving { PAUSE } else { Duration::ZERO };
                         is_unregistering |= self.accept(response).await;
                     }
+                    // The node does not know this worker.
                     Err(error) if error.code == Code::NotFound => is_unregistering = true,
                     Err(error) => {
                         pause = PAUSE;
@@ -217,7 +219,7 @@ impl ExecWorker {
 
     /// Starts the attempts of a response. Returns true if this process should end its registration.
     async fn accept(&mut self, polled: PolledTasks) -> bool {
-        self.responses += 1;
+        self.poll_key += 1;
         let mut has_lost_report = false;
         for task in polled.tasks {
             has_lost_report |= !self.start(task);
@@ -238,8 +240,9 @@ impl ExecWorker {
             self.link.node(),
             error.message
         ));
-        // For a poll with a new key, the node ends the attempts that the worker does not hold.
-        self.responses += 1;
+        // A new key tells the node that its last response was read. So it stops repeating that response, and ends the
+        // attempts that the next poll does not list.
+        self.poll_key += 1;
         self.attempts.is_empty()
     }
 
@@ -266,7 +269,8 @@ impl ExecWorker {
         true
     }
 
-    /// Stops all attempts, and waits for them, but not for programs that keep their resources after SIGKILL.
+    /// Stops all attempts, and waits for them. An attempt with resources, such as a GPU, ends only when its processes
+    /// have exited. If one of them survives SIGKILL, this gives up after `STOP_MAX`.
     async fn stop_attempts(&mut self) {
         self.running.stop_all();
         while !self.attempts.is_empty() {

@@ -51,14 +51,21 @@ impl<'a> StoryCluster<'a> {
     /// Runs a task whose first worker does the work and is frozen before it reports.
     pub(super) async fn delayed(&mut self, way: &Way) -> Result<Story, Diagnostic> {
         self.introduce(way, "");
+
+        // The first attempt causes the side effect, and waits at the gate. Its node is frozen there.
         let task = self.submit(way, "delayed").await?;
         let first_worker = self.await_grant(&task, 1).await?;
         self.await_journal(&task, 1, UNLOCKS, way).await?;
         self.move_master_away(first_worker).await?;
         self.freeze(first_worker, "before it reports the result");
+
+        // The cluster gives up on that node, and a second attempt completes the task.
         self.await_grant(&task, 2).await?;
         self.await_journal(&task, 2, UNLOCKS, way).await?;
         self.await_done(&task).await?;
+
+        // Only the node's process is frozen, and not its script. Let the script end, so that the node has a late result
+        // when it wakes up.
         std::fs::write(self.file("gate", way), "")
             .map_err(|error| failed(format!("cannot create the gate file: {error}")))?;
         self.await_journal(&task, 1, ENDS, way).await?;
@@ -118,9 +125,12 @@ impl<'a> StoryCluster<'a> {
     async fn submit(&self, way: &Way, name: &str) -> Result<String, Diagnostic> {
         let program = std::env::current_exe().map_err(|error| failed(format!("cannot find this program: {error}")))?;
         let file = |name| self.file(name, way).display().to_string();
+        // The part of the script that runs under the lock. It calls this binary wherever the shown effect says
+        // `tenure`.
         let under_lock = UNDER_LOCK.replace("EFFECT", &way.effect.replace("tenure ", "\"$TENURE\" "));
         let env = [
             ("TENURE", program.display().to_string()),
+            // The file to which a side effect outside the cluster appends a line.
             ("SINK", file("sink")),
             ("JOURNAL", file("journal")),
             ("GATE", file("gate")),
@@ -253,6 +263,7 @@ impl<'a> StoryCluster<'a> {
     ) -> Result<Story, Diagnostic> {
         let journal: Vec<JournalLine> =
             self.journal(way).into_iter().filter(|line| line.attempt.split('#').next() == Some(task)).collect();
+        // The fencing tokens in the lines of one type: the attempt's own for `BEGINS`, and the lock's for `LOCKS`.
         let fences = |what| journal.iter().filter(move |line| line.what == what).map(|line| line.fence);
         let story = Story {
             effects: self.effects(way).await?.saturating_sub(earlier_effects),

@@ -5,9 +5,14 @@
 //! that: if the instance ends, a message that it has not taken can go to the next instance, while any other message may
 //! have had an effect. So the wrapper around the actor's callbacks records here what happens.
 //!
-//! The host passes one message at a time with `hand_over`, and gets a `MessageInFlight` that will tell the outcome. The
-//! wrapper calls `on_handler` whenever the actor begins to handle any message, and `close` is called when the instance
-//! ends. Both pass that event on to the `MessageInFlight`.
+//! 1. The host passes one message at a time with `hand_over`. That puts a *marker* into the actor's mailbox before the
+//!    message, and another one after it. A marker is a dummy call, which ractor visibly drops when its turn comes.
+//! 2. The wrapper calls `on_handler` whenever the actor begins to handle any message. The instance can have seen the
+//!    host's message only if that happens after the first marker was dropped.
+//! 3. If the second marker is dropped while the instance runs, the message was handled. If the instance ends first,
+//!    `close` is called.
+//!
+//! The `MessageInFlight` that `hand_over` returns collects these events, and tells the host the outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -82,11 +87,7 @@ impl ActorLifecycle {
     }
 
     /// Gives the instance a message by calling `send`. No handler begins meanwhile. `send` returns false if the
-    /// mailbox has refused the message.
-    ///
-    /// `mark` puts a marker, a dummy call that ractor drops when its turn comes, into the mailbox before and after the
-    /// message. The instance may have seen the message only if a handler begins after the first marker was dropped, and
-    /// has handled it once the second one is dropped.
+    /// mailbox has refused the message. `mark` is the function that puts a marker into the mailbox.
     pub(in crate::actors) fn hand_over(
         &self,
         actor: &ActorCell,
@@ -125,6 +126,7 @@ impl ActorLifecycle {
         passed?;
         match reply.await {
             Ok(reply) => Ok(reply.into()),
+            // The reply port was dropped without a reply.
             Err(_) => Err(ActorFailure::Failed(match self.failure().await {
                 Some(why) => format!("the actor has failed: {why}"),
                 None => "the actor has dropped the call".into(),

@@ -7,6 +7,9 @@
 //! The cluster keeps the children of a step as the members of a job. `complete` compares that job with this attempt's
 //! inputs to find the missing children, and `send` submits them in the parts that `next_part` builds.
 //!
+//! Children are encoded lazily: `next_part` normally takes them straight from the iterator `tasks`. If they must be
+//! compared or reordered first, all are encoded into the queue `unsent`, and `next_part` takes them from there.
+//!
 //! `active` is the step that is being run. `active.value_or_halt(result)` unwraps a result. After an error it never
 //! returns, because the attempt ends there.
 
@@ -73,8 +76,8 @@ impl<'a, T> ChildUpload<'a, T> {
         // them.
         let stored = StoredChildren::of(active.value_or_halt(stored::read(active.cx.client(), job, sent).await).await);
         let all = active.value_or_halt(self.encode_rest()).await;
-        // The positions of the inputs that already have a child. `places` pauses the task if a stored child matches no
-        // input.
+        // `places` returns, for each stored child, the position of the input that it matches, so these inputs are
+        // submitted already. It pauses the task if a stored child matches no input.
         let submitted: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
         self.unsent = (0..).zip(all).filter(|(index, _)| !submitted.contains(index)).map(|(_, task)| task).collect();
         self.send(active, submitted.len() as u64).await
@@ -98,8 +101,9 @@ impl<'a, T> ChildUpload<'a, T> {
         if self.needs_sorting {
             self.unsent.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
         }
-        // A new child continues a former child only at the same position. So `continuing` moves each new child to the
-        // position of the former child with the same input, and fills the gaps with the others.
+        // A new child inherits the result or the steps of a former child only at the same position. So `continuing`
+        // moves each new child to the position of the former child with the same input, and fills the gaps with the
+        // others. The first `sent` positions are taken already, so the former children there are left out.
         if let Some(job) = former_job {
             let members = active.value_or_halt(stored::read(active.cx.client(), job, job.total).await).await;
             let former = StoredChildren::of(members).inputs;
@@ -107,6 +111,7 @@ impl<'a, T> ChildUpload<'a, T> {
             self.unsent = self.inputs.continuing(unsent, former.get(sent as usize..).unwrap_or_default()).into();
         }
 
+        // Send the parts. Each response has the step's record, and the last one is returned.
         loop {
             let part = self.next_part(sent + 1, active.cx.span());
             let part = Box::new(active.value_or_halt(part).await);

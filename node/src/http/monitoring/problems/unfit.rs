@@ -3,14 +3,19 @@
 //! Suppose that tasks of the type `train` need the label `gpu=a100`, and no worker for `train` has it. The tasks that
 //! have the same type, labels and resources form one *demand*, and the check reports one problem for it.
 //!
-//! A demand is *due* if its tasks could start as soon as a worker takes them. The master explains why the oldest due
-//! demands wait. Each explanation costs it a pass over all workers. So this node checks the other demands itself, with
-//! those rules of the master's filter that need only the workers' offers. These rules find every critical problem, even
-//! without a quorum.
+//! For each demand, `tasks` needs an explanation, which groups the workers by the reason why they reject the task
+//! (`Unfit`). The *closest* group is the one that comes nearest to accepting it, and `problem` turns its reason into
+//! the message. There are two sources of explanations:
 //!
-//! An explanation groups the workers by the reason why they reject the task (`Unfit`). The *closest* group is the one
-//! that comes nearest to accepting it, and its reason becomes the message. A reason *needs an operator* if waiting does
-//! not remove it, like a missing label.
+//! * The master explains the oldest demands that are *due*, which means that their tasks could start as soon as a
+//!   worker takes them (`ask_master`). It is not asked about all, because each explanation costs it a pass over all
+//!   workers.
+//! * This node applies those rules of the master's filter that need only the workers' offers
+//!   (`closest_workers_in_offers`). These rules find every critical problem, even without a quorum.
+//!
+//! A problem is critical if its tasks are due and its reason *needs an operator*: like a missing label, it does not
+//! disappear by waiting. The master's explanations also reveal a different problem, which `avoidance` reports: a retry
+//! waits because it avoids the only free worker, at which it has failed before.
 
 use std::collections::BTreeMap;
 
@@ -56,12 +61,13 @@ pub(super) async fn tasks(
     let explanations = ask_master(master, &due_with_workers).await.unwrap_or_default();
     explanations.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
-    // The three lists overlap, so the first one that contains a set of requirements supplies its number of tasks.
+    // A due task that requests resources is in two demands: one from `due`, which ignores its resources, and one from
+    // `with_resources`. If both lead to the same unmet need, only the first counts, so that no task is counted twice.
     let mut unmet_needs = BTreeMap::<Requirements, UnmetNeed>::new();
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due_with_workers.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
-        // The offers are checked even if the master has explained the task. The master gives only the first reason of
-        // each worker, so "no free slot" can hide that waiting parents hold the resources.
+        // If the master's explanation shows no lasting obstacle, the offers are still checked. The master gives only
+        // the first reason of each worker, so "no free slot" can hide that waiting parents hold the resources.
         if let Some(closest) =
             explanations.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
         {
@@ -104,15 +110,20 @@ async fn ask_master(master: Option<&Client>, due: &[(Demand, Resources)]) -> Opt
     for (index, (demand, _)) in due.iter().enumerate() {
         indexes.insert(demand.example, index);
     }
+    // The map is sorted by task id, so the oldest tasks come first.
     let oldest = indexes.keys().copied().take(TaskWait::MAX_TASKS).collect();
     let waits: Vec<TaskWait> = master.read_if_known(Query::Waits(oldest)).await.ok()??;
     Some(waits.into_iter().filter_map(|wait| Some((*indexes.get(&wait.task)?, wait))).collect_tree())
 }
 
-/// Returns the workers that come closest, unless the task only waits for its turn at some worker.
+/// Returns the workers that come closest, unless the task only waits for its turn at some worker. `wait` is the
+/// explanation of one task.
 fn closest_workers(wait: &TaskWait) -> Option<WorkerGroup> {
+    // Besides the reasons that need an operator, two may last indefinitely: waiting parents hold the resources, or the
+    // master cannot reach the workers.
     let is_stuck =
         |it: &WorkerGroup| needs_operator(it) || matches!(it.unfit, Some(Unfit::PARENTS | Unfit::UNREACHABLE));
+    // Workers that do not run this task type at all say nothing about the obstacle.
     let closest = closest_first(wait).into_iter().find(|group| group.unfit != Some(Unfit::KIND))?;
     wait.workers.iter().all(is_stuck).then(|| closest.clone())
 }
@@ -123,6 +134,7 @@ fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -
     if workers.iter().any(|&(_, offer, is_drained)| Unfit::check_without_master(need, offer, is_drained).is_ok()) {
         return None;
     }
+    // Build an explanation like the master's. The id of its task is not used.
     closest_workers(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
 }
 
@@ -143,6 +155,8 @@ fn unmet_part(
 fn avoidance(wait: &TaskWait) -> Option<ClusterProblem> {
     let TaskWait { task, kind, holds, .. } = wait;
     let closest = closest_first(wait).into_iter().next().filter(|group| group.unfit == Some(Unfit::AVOIDED))?;
+    // There is no problem if the task may not start anyway, or if the avoidance of one of these workers ends at a
+    // known time.
     if !holds.is_empty() || closest.examples.iter().any(|it| it.end.time.is_some()) {
         return None;
     }
@@ -157,6 +171,7 @@ fn names(group: &WorkerGroup) -> String {
     place_names(group, |it| if it.name.is_empty() { short(it.worker) } else { it.name.escape_debug().to_string() })
 }
 
+/// Words the problem of one unmet need, according to the reason of the closest workers.
 fn problem(
     Requirements { kind, labels, resources, .. }: &Requirements,
     UnmetNeed { closest, tasks, due }: &UnmetNeed,

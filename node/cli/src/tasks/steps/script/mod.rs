@@ -7,9 +7,9 @@
 //! names. `StepFiles` manages that file, and `AttemptScope` identifies the attempt from the script's environment.
 //!
 //! To *blame* a step is to tell the cluster that the script is at this step, so that a replay runs it again if the
-//! attempt fails there. Suppose that `--keep-failure` has stored a failure of `test`, and the script then calls the
-//! step `notify`. The blame of `notify` shows that the script has handled that failure. A replay therefore keeps the
-//! failure, and takes the same branch.
+//! attempt fails there. Suppose that `--keep-failure` has stored a failure of the step `test`. If the script fails
+//! right afterwards, a replay should run `test` again. But if the script handles the failure and calls the step
+//! `notify`, the blame moves to `notify`. A replay then keeps the failure of `test`, and takes the same branch.
 //!
 //! # Invariants
 //!
@@ -164,6 +164,7 @@ impl Args {
         record: &ScriptStep<'_>,
         output: &Output,
     ) -> Result<Exit, Diagnostic> {
+        // `write_error` is a failure to print the step's stdout, which then determines the exit code.
         if step.state == StepState::Done {
             return Ok(write_error.map_or(Exit::OK, |error| output.unwritten(&error)));
         }
@@ -204,9 +205,11 @@ fn is_inside(directory: &Path, top: &Path) -> bool {
     directory.canonicalize().is_ok_and(|directory| top.canonicalize().is_ok_and(|top| directory.starts_with(top)))
 }
 
-/// Waits until a step is stored. After a signal, it waits at most for [`GRACE`], and returns the signal's exit code. If
-/// the signal arrives within [`SIGNAL_LAG`], it does not wait, because the signal may have cut the command's output
-/// short.
+/// Waits until a step is stored, or returns the exit code of a signal that arrives first.
+///
+/// The command has finished its work, so after a signal the request still gets [`GRACE`] to complete. The exception is
+/// a signal within the first [`SIGNAL_LAG`]. The command may have got that signal too, and exited early with incomplete
+/// output, so the request is dropped immediately.
 async fn with_grace<T>(store: impl Future<Output = T>, interrupt: impl Future<Output = Exit>) -> Result<T, Exit> {
     let (mut store, begin) = (Box::pin(store), Instant::now());
     let exit = tokio::select! {
