@@ -47,10 +47,13 @@ pub(super) struct Now {
 impl Calendar {
     /// Returns the date of a past or future cluster time. `None` if no leader had reported the date by then.
     ///
-    /// Cluster time never runs faster than real time, so the offset only grows. A span that breaks this order had a
-    /// wrong clock. For example, if the offsets are 1 h, 9 h and 2 h, the second span is wrong. Its times then get the
-    /// offset of the next correct span rather than the previous one, because a wrong clock usually begins with a boot,
-    /// after an outage, and is corrected while the cluster runs.
+    /// Normally, this adds the offset of the span that contains the time. But a leader's clock may have been wrong.
+    /// Cluster time never runs faster than real time, so the true offset only grows, and a span that breaks this order
+    /// is wrong. For example, the second span is too high if the offsets are 1 h, 9 h and 2 h, and too low if they are
+    /// 5 h, 1 h and 6 h.
+    ///
+    /// The times of a wrong span get the offset of the next correct span rather than the previous one. That is because
+    /// a wrong clock usually begins with a boot, after an outage, and is corrected while the cluster runs.
     #[must_use]
     pub fn date_of(&self, time: ClusterTime) -> Option<UnixTime> {
         let present = self.spans.last()?;
@@ -59,8 +62,8 @@ impl Calendar {
         }
         // The index of the span that contains `time`.
         let own = self.spans.partition_point(|span| span.since <= time).checked_sub(1)?;
-        // A span is wrong if its offset is far above the present one, or far below the greatest earlier offset. The
-        // result comes from the first span, from the time's own span on, that is neither.
+        // Skip the wrong spans from there on. The present span is trusted, so a span is too high if its offset is far
+        // above the present one. It is too low if its offset is far below an earlier one that is not too high.
         let is_not_too_high = |span: &&Span| !present.is_behind(span);
         let greatest_earlier = self.spans[..own].iter().filter(is_not_too_high).max_by_key(|span| span.ahead_ms);
         let is_not_too_low = |span: &&Span| greatest_earlier.is_none_or(|earlier| !span.is_behind(earlier));
@@ -76,6 +79,7 @@ impl Calendar {
             let time = ClusterTime(span.since.0.saturating_add(into_span_ms));
             self.spans.get(index + 1).is_none_or(|next| time < next.since).then_some(time)
         });
+        // A date at or before the start of the first span has no known date before it, which gives zero.
         first.filter(|time| *time > self.spans[0].since).unwrap_or(ClusterTime(0))
     }
 
@@ -131,7 +135,7 @@ impl Calendar {
         is_sound
     }
 
-    /// Adds a span. If the list is full, the span that differs least from the previous one is removed.
+    /// Adds a span. If the list is full, the span whose offset differs least from its predecessor's is removed first.
     fn push(&mut self, span: Span) {
         if self.spans.len() == SPANS_MAX {
             let step_ms = |&place: &usize| self.spans[place].ahead_ms.abs_diff(self.spans[place - 1].ahead_ms);

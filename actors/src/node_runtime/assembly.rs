@@ -87,6 +87,7 @@ pub(super) struct ActorThreadParts {
     archive: ArchiveThread,
 }
 
+// The thread of the actors keeps these objects, and hands the part `Outside` to the thread that has started the node.
 impl Built for ActorThreadParts {
     type Outside = RuntimeParts;
 
@@ -114,6 +115,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
     };
+    // If the data directory is a copy, such as a cloned disk image, another process may run with the same identity.
+    // `refuse_copy` asks the other nodes about that, and makes the start fail if it finds one.
     let other_nodes = addresses_to_ask(&settings).await;
     refuse_copy(&settings, &identity, tls.as_ref(), &other_nodes).await?;
     // The notes, small files beside the log, cannot be written earlier: until the store was open, the directory could
@@ -188,8 +191,10 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let kind = inbound::ProcessKind::Node(views);
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
+    // The other nodes may have been unreachable in step 1, so the check for a copy continues until there is a link.
     let search = look_for_original(identity, tls, other_nodes, Arc::clone(&links), fatal.clone());
     tokio::spawn(fatal.guard("the search for a copy of this node", search));
+    // This gives each state machine its first input.
     outbound.wake_all();
     if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
         let admission =
@@ -223,6 +228,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
 /// without the store.
 pub(super) async fn end(inside: ActorThreadParts) {
     let ActorThreadParts { parts, links, supervisor, store, history, archive } = inside;
+    // Tell the supervisor that the actors are about to end, so that it does not treat this as a failure.
     let _ = supervisor.cast(ShutdownFlag);
     links.shutdown().await;
     let _ = supervisor.stop_and_wait(None, Some(STOP_MAX)).await;
@@ -379,6 +385,7 @@ async fn open_links(
             let (listen, advertise, insecure) = (*listen, *advertise, *insecure);
             let config = cluster::Config { identity, listen, advertise, secret: None, tls, insecure };
             let (links, inbox) = cluster::start(config).await?;
+            // The gate admits the workers that join with a token.
             links.open_gate(gate);
             links.replace_stalled_links(&settings.profile);
             let fatal = links.fatal();
@@ -430,6 +437,7 @@ pub(crate) fn client_config(node: NodeId, local_replica: bool, profile: Profile,
     client::Config {
         node,
         local_replica,
+        // These are the lifetime of the client's session, and the wait for a response before it asks another node.
         ttl: profile.session * 10,
         timeout: profile.election_timeout * 2,
         // A random start, so that the numbers of an earlier process of this node are not used again. At least half of

@@ -12,6 +12,10 @@
 //! * Voters relay probes (`relay`).
 //! * Absent members are forgotten and not learned again (`forgetting`).
 //!
+//! The names in parentheses are child modules. They add methods to `Engine` and use most of its fields, whereas this
+//! file passes each input to them or to foca. The *seeds* are the addresses that a node contacts to join, and its
+//! *tags* are the keys and values that it publishes about itself.
+//!
 //! # The path of a packet
 //!
 //! Suppose that a gossip packet reports that node B is suspected. Such a report about one member is a *row*.
@@ -378,6 +382,8 @@ impl Engine {
     }
 
     fn on_message(&mut self, now: Nanos, from: SocketAddr, message: Message, effects: &mut GossipEffects) {
+        // These messages are the engine's own, and do not pass through foca. `Sync` is a push-pull, and `Digest` and
+        // `Parts` compare two member tables by their hashes.
         match message {
             Message::Sync(sync) => self.on_sync(now, from, &sync, effects),
             Message::SeenDown { name } => self.on_seen_down(now, from, name, effects),
@@ -393,8 +399,11 @@ impl Engine {
         while let Some(due) = self.timers.pop(now) {
             match due {
                 DueTimer::Foca(timer) => self.pass_on(now, timer, effects),
+                // The time in which a suspected member can refute has expired.
                 DueTimer::Suspicion { timer, held } => self.on_suspicion_over(now, timer, held, effects),
+                // A member that this node suspects is probed again.
                 DueTimer::Recheck { name, left } => self.recheck(now, name, left, effects),
+                // A member was told that another node considers it down, and should have renewed its identity by now.
                 DueTimer::RenewalCheck { name, tries } => self.on_renewal_check(now, name, tries, effects),
             }
             if self.phase != EnginePhase::Running {
@@ -453,7 +462,7 @@ impl Engine {
         self.process_foca_changes(now, effects);
     }
 
-    /// Sends news immediately instead of in the next round of gossip.
+    /// Sends news immediately, in two rounds of gossip, instead of waiting for the next regular round.
     fn gossip_now(&mut self, now: Nanos, effects: &mut GossipEffects) {
         for _ in 0..2 {
             let outcome = self.foca.gossip(&mut self.outbox);
@@ -464,10 +473,12 @@ impl Engine {
 
     /// Updates the view after a call into foca, and carries out what foca asked for.
     fn process_foca_changes(&mut self, now: Nanos, effects: &mut GossipEffects) {
+        // Members that have said that they leave are declared down in foca's table.
         self.apply_leave_messages();
-        // The view is updated first. So a member is in the view before it is marked as heard, and the last member fails
-        // before the application is told that none is left.
+        // `refresh` copies foca's table into the view. That must precede `flush`, so that a member is in the view
+        // before it is marked as heard, and the last member fails before the application is told that none is left.
         let is_urgent = self.refresh(now, effects);
+        // Reduce foca's table to the sample again, and forget the absent members that were removed from the cluster.
         self.unload();
         self.apply_removals(effects);
 
@@ -525,6 +536,7 @@ impl Engine {
     /// the other members did not have their full time to answer.
     fn compensate_stall(&mut self, now: Nanos) {
         let late = self.timers.first().map_or(Duration::ZERO, |first| now.since(first));
+        // Even a smaller delay makes this node count as slow for a while (see `pace`).
         if late > self.timing.probe_rtt / 2 {
             self.note_slowness(now);
         }

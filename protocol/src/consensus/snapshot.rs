@@ -10,7 +10,9 @@
 //! durable, the snapshot replaces the state (`note_installed`).
 //!
 //! A message with `after` is sent only when that batch is durable. `hard` is this node's persisted epoch and vote, and
-//! `hard_pending` returns the batch that is still writing them, if there is one.
+//! `hard_pending` returns the batch that is still writing them, if there is one. Like a reply to an append, each reply
+//! here supports the leader's lease: it echoes the leader's time `sent`, and has the `promise`, the time from then on
+//! in which this node helps no other node to be elected.
 //!
 //! # Invariants
 //!
@@ -96,6 +98,7 @@ impl Consensus {
     pub(super) fn announce(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(meta) = self.snapshot.clone() else { return };
         let peer = &mut self.peers[at];
+        // The follower is in this mode from the last announcement on.
         if let ReplicationMode::Snapshot { since, .. } = peer.pace
             && self.now < since + self.profile.election_timeout
         {
@@ -171,8 +174,10 @@ impl Consensus {
         self.batch(effects).install = Some(Box::new(meta.clone()));
 
         // `pending` has the batches that are not durable yet. When one becomes durable, the log counts as durable up to
-        // its `last`. But an earlier batch may write entries that the snapshot replaces. So those batches are capped at
-        // the applied index, and only the installation's batch makes the rest of the log count as durable.
+        // its `last`. Suppose that an earlier batch writes the entries up to 60, and the snapshot ends at 100. These
+        // entries may conflict with the snapshot, so that batch must not make index 60 count as durable. Each earlier
+        // batch is therefore capped at the applied index, and only the installation's batch reaches further: to the end
+        // of the snapshot, or of the entries that are kept after it.
         let written = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
         let last = if keeps_suffix { written.max(meta.last.index) } else { meta.last.index };
         for batch in &mut self.pending {
@@ -180,7 +185,8 @@ impl Consensus {
         }
         self.pending.back_mut().expect("the batch was just opened").last = last;
 
-        // Replace the log in memory. Rebuild the configurations from the snapshot and the entries that were kept.
+        // Replace the log in memory; for now, it is durable at most up to the applied index. Rebuild the configurations
+        // from the snapshot and the entries that were kept.
         self.log.install(meta.last, meta.time, keeps_suffix, self.applied.min(self.log.durable()));
         if !is_on(Bug::ForgetsConfs) {
             self.confs = vec![(meta.last.index, meta.conf.clone())];

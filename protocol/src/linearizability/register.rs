@@ -5,6 +5,14 @@
 //! possible in a state, and which state follows. For example, a read cannot return the value 1 after the value 2 has
 //! replaced it.
 //!
+//! A write that has timed out may or may not have taken effect. The model always assumes that it has, because the
+//! search also tries the orders that leave it out. Its revision is unknown, so the state only records that it is later
+//! than the previous one (`KnownRevision::After`), until a response reveals the exact number (`at_revision`).
+//!
+//! Two measures keep the search small. `RegisterModel::of` looks at all reads in advance to learn the revisions of such
+//! writes. And values that no read has seen all count as `Unseen`, so orders that differ only in them reach the same
+//! state.
+//!
 //! # Invariants
 //!
 //! * The revision of a write is greater than the revisions of all earlier writes, even if no client has learned it.
@@ -85,6 +93,7 @@ impl RegisterModel {
     /// Creates the model for these acts.
     #[must_use]
     pub fn of(acts: &[Timed<RegisterAct>]) -> Self {
+        // Count the writes of each value, and note the revision at which each value was read.
         let mut writes: BTreeMap<u64, usize> = BTreeMap::new();
         let mut known_revisions = BTreeMap::new();
         for timed in acts {
@@ -97,6 +106,7 @@ impl RegisterModel {
             }
         }
         let read_values = known_revisions.keys().copied().collect();
+        // If several acts have written a value, a read does not show to which of them its revision belongs.
         known_revisions.retain(|value, _| writes.get(value) == Some(&1));
         Self { known_revisions, read_values }
     }
@@ -122,6 +132,7 @@ impl Model for RegisterModel {
         RegisterState { value: None, since: KnownRevision::At(Revision(0)) }
     }
 
+    /// Returns the state after an act, or `None` if its response is impossible in this state.
     fn after(&self, state: &RegisterState, act: &RegisterAct) -> Option<RegisterState> {
         match act {
             RegisterAct::Write { value, expect, answer } => {
@@ -134,6 +145,7 @@ impl Model for RegisterModel {
         }
     }
 
+    /// Returns true if two acts have the same effect in every state, for example if they differ only in unseen values.
     fn is_same(&self, one: &RegisterAct, other: &RegisterAct) -> bool {
         match (one, other) {
             (
@@ -144,6 +156,7 @@ impl Model for RegisterModel {
         }
     }
 
+    /// Returns the revision that an act's response reveals. The search tries such acts only in this order.
     fn rank(&self, act: &RegisterAct) -> Option<u64> {
         let revision = match act {
             RegisterAct::Write { value, answer, .. } => match self.known_answer(*value, *answer) {
@@ -176,6 +189,7 @@ impl RegisterState {
                 found.as_expected(expect).is_none().then_some(found)
             }
             WriteAnswer::NotFound => {
+                // A removal that expects a certain revision of a missing key gets `Conflict` instead.
                 let is_conflict = matches!(expect, Expect::Revision(wanted) if wanted != Revision(0));
                 (self.value.is_none() && !is_conflict).then_some(self)
             }

@@ -1,10 +1,19 @@
 //! Refusals as codes with values. The client turns them into messages, so the wording can change in any release.
+//!
+//! Suppose that a client adds member 12 to a job whose next member must be 10. The state refuses that with a `Refusal`
+//! whose `code` is `JOB_GAP` and whose `number` is 10. Each code uses only the fields that its comment names: "this
+//! `Refusal::number`" means the value in that field.
+//!
+//! Most of the file is the list of codes. In their names, `PLANNED` means that a task has a plan, such as a start time
+//! or dependencies, where none is allowed. A `SURVIVOR` is a task with the option to keep running during an outage of
+//! the cluster.
 
 use serde::{Deserialize, Serialize};
 
 use super::Refused;
 use crate::numbered::numbered;
 
+// Each field after `and` is preceded by its number in the encoding, and by the first cluster version that has it.
 numbered! {
     /// The reason for a refusal, and the values that caused it.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -7,6 +7,9 @@
 //! task in each direction. `submit` sorts the dead tasks, and passes each to `Replays::add`. That builds the replay,
 //! and replaces each dependency with the last task of that dependency's chain.
 //!
+//! Throughout, `known` is the cluster's description of a task, a `TaskDetails`. A *need* is a dependency. The
+//! `ReplayChoice` says how the user has chosen the tasks: `Named` one by one, `Listed` in bulk, or by a search.
+//!
 //! # Invariants
 //!
 //! * A task can depend only on older tasks, and its replay depends on their replays. So a chain depends only on chains
@@ -29,7 +32,8 @@ pub(crate) async fn are_known(client: &Client) -> Result<bool, Error> {
     client.has_reached(Version::V9).await
 }
 
-/// Returns a retry in the form of version 8 if the cluster needs that. Changes other than resources have no such form.
+/// Converts the retry of a job for a cluster of version 8, and returns it unchanged for a newer one. Version 8 expects
+/// the new resources in a field of their own, and does not know the field `tasks`. Other changes cannot be converted.
 pub(crate) async fn adapted(client: &Client, mut retry: JobRetry) -> Result<JobRetry, Error> {
     if !are_known(client).await? {
         (retry.resources, retry.tasks) = (std::mem::take(&mut retry.changes.resources), None);
@@ -59,6 +63,7 @@ pub(crate) async fn submit(
 
 /// Returns each task once, in the order in which their chains of replays began.
 async fn oldest_chains_first(client: &Client, known: &[TaskDetails]) -> Result<Vec<TaskId>, Error> {
+    // Find the first task of each chain. A task that is no replay has no `older` task, and begins its chain itself.
     let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
     let chain_starts = chain_ends(client, &origins, older).await?;
     let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| chain_starts[&origin].task);
@@ -98,12 +103,13 @@ impl Replays<'_> {
 
         let mut dropped_dependency = None;
         // `unmet` has the dependencies that the task still waited for when it died. With `any_end`, a dependency may
-        // end in any state, even without a result.
+        // end in any state, even without a result. The dependencies do not matter if the task already has a replay,
+        // because the submission is then a duplicate by its idempotency key.
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
             let (after, without_result) = self.successors(&after).await?;
             // Decides if a dependency without a result prevents the replay. It never does for a task that the user has
-            // named. For a task from a list, it does only if this call has already dealt with that dependency.
-            // For a task that was found by a search, it always does.
+            // named. For a task from a list, it does only if the dependency is in the list too, and so has been dealt
+            // with already. For a task that was found by a search, it always does.
             let is_obstacle = |need: &TaskId| match choice {
                 ReplayChoice::Named => false,
                 ReplayChoice::Listed => self.done.contains_key(need),
@@ -144,6 +150,7 @@ impl Replays<'_> {
         Ok((after, without_result))
     }
 
+    /// Submits the replays that have been built so far, and moves their results to `done`.
     async fn submit(&mut self) -> Result<(), Error> {
         let (dead, tasks): (Vec<_>, Vec<_>) = self.unsubmitted.drain(..).unzip();
         if !tasks.is_empty() {

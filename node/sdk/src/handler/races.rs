@@ -5,21 +5,35 @@
 //! deployment then adds a step in front of `quote`. The next attempt runs the handler from its beginning, and finds the
 //! stored outcome of `limit` ready while the new step is still running. So `limit` would win this time.
 //!
-//! To prevent this, the first attempt stores the names of the *losers* in the step of the winner. A step has lost if
-//! the handler drops its future in reaction to the outcome of another step. In a later attempt, this stored race is
-//! *pending* until the attempt *repeats* it: the same step wins again, or all its losers lose again. While a race is
-//! pending:
+//! To prevent this, the first attempt stores the names of the *losers* in the step of the winner.
 //!
-//! * Its losers must neither return nor begin. The caller, which decides the order of an attempt's steps, asks
-//!   `winner_over` if it must hold a step back.
+//! # Recognising a race
+//!
+//! The library cannot see a `select!`, only its effect: the handler receives the outcome of `quote`, and then drops the
+//! future of `limit`. Everything that the handler does between one outcome and the next is its *reaction* to that
+//! outcome. The steps that it drops in a reaction have lost to the step of that outcome.
+//!
+//! The caller of this module decides the order of an attempt's steps. It begins each attempt with `note_stored`. For
+//! each outcome, it calls `note_return`, then `note_loser` for each dropped step, and then `decide`. It collects the
+//! new races with `take_unstored`, and sends them to the cluster.
+//!
+//! # Repeating a race
+//!
+//! In a later attempt, a stored race is *pending* until the attempt *repeats* it: the same step wins again, or all its
+//! losers lose again, for example to a winner that a deployment has renamed. While a race is pending:
+//!
+//! * Its losers must neither return nor begin. The caller asks `winner_over` if it must hold a step back.
 //! * No other race may be decided in its place. That would be a `Contradiction`, which pauses the task.
 //!
-//! An attempt begins with `note_stored`. For each outcome that returns to the handler, the caller then calls
-//! `note_return`, `note_loser` for each step that the handler drops, and `decide`. It collects the new races with
-//! `take_unstored`, and sends them to the cluster.
+//! A step's `end_order` is its position in the order in which the steps ended, counted from 1. Each attempt receives
+//! the stored outcomes in this order.
 //!
-//! A step's `end_order` is its position in the order in which the steps ended, counted from 1. A race is *open* if the
-//! handler has a handle with which it can await a loser again.
+//! # Checkpoints
+//!
+//! A handler that resumes from a checkpoint skips a part of its code, and may never reach a stored race. That matters
+//! most for an *open* race, in which a loser has a *handle*: the handler has started that step separately, and can
+//! await it again after the race. The handler may resume at that later wait, so the loser must not be held back. With a
+//! checkpoint, an open race is therefore never pending.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -91,7 +105,7 @@ struct Reaction {
     losers: BTreeMap<String, u32>,
     /// False while `losers` has entries that `Races::decide` has not seen.
     is_decided: bool,
-    /// The index of the stored race that it has repeated.
+    /// The index of the stored race that this reaction has repeated. It is kept in case further losers follow.
     race: Option<usize>,
 }
 
@@ -124,6 +138,7 @@ impl Races {
         }
     }
 
+    /// Notes whether the handler has read or stored a checkpoint.
     pub(crate) fn note_checkpoint(&mut self, has_checkpoint: bool) {
         self.has_checkpoint = has_checkpoint;
     }
@@ -158,11 +173,13 @@ impl Races {
         races.find(|race| self.is_pending(race)).map(|race| race.win.winner.as_str())
     }
 
-    /// Stops expecting the handler to repeat the race that this step has won, unless the handler awaits all its losers.
+    /// Stops expecting the handler to repeat the race that this step has won, unless it is awaiting all the losers. The
+    /// "open" in the name refers to these awaited steps, and not to an open race.
     ///
-    /// The caller uses this when the winner returns to a handler that may be busy outside of steps. Such work takes a
-    /// different time in each attempt. So the branch of a loser may not have reached its step yet, and then the
-    /// handler cannot drop that step again.
+    /// Suppose that the losing branch of a `select!` reads a file before its step. Such work outside of steps takes a
+    /// different time in each attempt, so the winner may return before that branch has reached its step. The handler
+    /// then has no future of the loser to drop, and the race would stay pending for ever. So the caller uses this when
+    /// the winner returns to a handler that may be busy outside of steps.
     pub(crate) fn waive_unless_open(&mut self, winner: &str, is_awaited: impl Fn(&str) -> bool) {
         if let Some(index) = self.by_winner.get(winner) {
             let race = &mut self.stored[*index];
@@ -181,6 +198,7 @@ impl Races {
         // this step has won, or a pending one whose losers have all lost again.
         let repeated_race = reaction.race.or(race_won_before).or_else(|| self.stored.iter().position(has_same_losers));
         let stored_win = repeated_race.map(|index| &self.stored[index].win);
+        // Only a step that has not won before can contradict the earlier attempts.
         if race_won_before.is_none() {
             self.check_against_stored(reaction, stored_win)?;
         }
@@ -220,8 +238,9 @@ impl Races {
         for (loser, end_order) in &reaction.losers {
             // A step that has lost a stored race may lose here. This includes races that are not pending because a
             // checkpoint may skip them, since the loser may then lose to an earlier step.
-            let has_race_ahead = self.by_loser.get(loser).into_iter().flatten().any(|it| !self.stored[*it].is_repeated);
-            let has_lost_before = has_race_ahead || repeated_win.is_some_and(|win| win.losers.contains(loser));
+            let lost_unrepeated_race =
+                self.by_loser.get(loser).into_iter().flatten().any(|it| !self.stored[*it].is_repeated);
+            let has_lost_before = lost_unrepeated_race || repeated_win.is_some_and(|win| win.losers.contains(loser));
             // Outcomes return in their end order. So if any other step has ended no later than the last stored winner,
             // an earlier attempt has received its outcome.
             if !has_lost_before && (1..=last_race_end).contains(end_order) {
@@ -234,8 +253,9 @@ impl Races {
         if repeated_win.is_some() || self.has_checkpoint {
             return Ok(());
         }
-        // A pending race is replaced if the handler has neither passed it, nor can still be on its way there. The
-        // handler can be on its way only to a race whose winner began at or after the end of this winner.
+        // A pending race is harmless in three cases: it comes from a replayed task, the handler is already past it, or
+        // it may still lie ahead, because its winner began at or after the end of the new winner. Any other pending
+        // race should have been decided by now, so the new race has taken its place.
         let is_replaced = |race: &&StoredRace| {
             let is_passed = race.next_step.as_ref().is_some_and(|next_step| self.received.contains(next_step));
             self.is_pending(race) && !race.is_inherited && !is_passed && race.began < reaction.ended

@@ -3,6 +3,11 @@
 //! These methods answer the queries that list tasks, as for `tenure task ls`. `page` and `newest` list all tasks,
 //! `find` applies conditions, and the `find_*_key` methods look up an idempotency key.
 //!
+//! For example, a search for the failed tasks of a job begins in `Tasks::find`. That method chooses the records to
+//! visit (`candidates`), and turns the conditions of the `TaskSearch` into a closure. `TaskFilter::search_if` then
+//! fills one page. Records are stored in encoded form, and `stored.record()` decodes one, so the cheap conditions come
+//! first.
+//!
 //! # Invariants
 //!
 //! * One answer visits a limited number of records, however many there are. It names the last one, and the next search
@@ -30,6 +35,7 @@ pub struct TaskFilter {
     pub since: Option<ClusterTime>,
 }
 
+// Each field after `and` is preceded by its number in the encoding, and by the first cluster version that has it.
 numbered! {
     /// Conditions for tasks and their origins. All given ones must hold.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -91,6 +97,8 @@ impl TaskFilter {
         range: TaskRange,
         limit: u32,
     ) -> Answer {
+        // `next` is the last task that was dealt with, after which the next search continues. A view has no field for
+        // the tenant, so the answer lists the tenants separately.
         let (mut tasks, mut next, mut bytes) = (Vec::<TaskView>::new(), None, 0);
         let mut tenants = BTreeMap::new();
         for _ in 0..VISITED_MAX {
@@ -108,6 +116,7 @@ impl TaskFilter {
             }
             if self.accepts(record.submitted(), &record.spec().kind) {
                 bytes += record.shown_bytes();
+                // The page is full. `next` stays before this task, so that the next page begins with it.
                 if tasks.len() >= page_len(limit) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
                     break;
                 }
@@ -200,9 +209,12 @@ impl Tasks {
     /// Returns the task with this idempotency key, or the last task that a signal has started for it. Finds nothing if
     /// the key has outlived its record.
     pub(crate) fn find_by_key(&self, key: &str) -> Answer {
+        // Signal-with-start can start one task after another for the same key. Prefer such a task if it is unfinished,
+        // then the task that holds the key from an ordinary submission, and then the last task that a signal started.
         let holder = || self.records.once_keys().get(key).copied();
         let id = self.started_with_key(key).or_else(holder).or_else(|| self.last_started(key));
         let found = id.and_then(|id| Some((id, self.records.get(&id)?)));
+        // A search without conditions only converts the record into an answer.
         TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
     }
 

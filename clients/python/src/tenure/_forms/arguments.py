@@ -23,7 +23,10 @@ An input with neither marks nor a header is *foreign*: it may be from another la
 by its name. The worker then infers the arguments from the signature. For example, if the input is a JSON object and the
 first parameter is an ``int``, the object cannot be that argument, so its keys name the arguments.
 
-Read ``Parameters.write`` for the caller's side, and then ``Parameters.decode`` for the worker's side.
+Read ``Parameters.write`` for the caller's side, and then ``Parameters.decode`` for the worker's side. This file decides
+which value belongs to which parameter, in ``_encode`` and ``_arguments``. It leaves the types of the values to
+``Parameters.expected``, which holds the parsed annotations (*shapes*), and checks and converts the arguments. ``PLAIN``
+is the set of the scalar types that JSON has, which need no encoding.
 """
 
 from __future__ import annotations
@@ -64,9 +67,13 @@ class Parameters:
     The submitter calls ``write`` to encode a call, and the worker calls ``decode`` to get the arguments back. Each
     has a fast path for plain JSON values. Both collect warnings in lists called ``remarks``, and emit them afterwards.
 
-    A decorated function has up to three signatures. ``_signature`` belongs to the function itself, and
-    ``_decorator_signature`` to its outermost decorator. ``_consumer_signature`` skips the decorators that leave the
-    arguments as they are.
+    A decorator may take other arguments than its function, so there are up to three signatures. Suppose that
+    ``@logged`` only passes its arguments on, and that ``@with_db`` below it supplies the ``db`` of ``save(db, order)``:
+
+    * ``_signature`` belongs to the function itself, ``save``.
+    * ``_decorator_signature`` belongs to the outermost wrapper, from ``logged``. The worker calls that one.
+    * ``_consumer_signature`` belongs to the first layer that may use or change the arguments, the wrapper from
+      ``with_db``. A call with only an order is valid if it fits this signature.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:
@@ -108,14 +115,16 @@ class Parameters:
             warn(remarks)
             claims = self.claims(args, kwargs, unchecked, objects)
 
-        # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
+        # So far, the text has marks only if it is ambiguous without them. Any other text gets its marks in `ending`,
+        # which is appended later, unless the bytes of the input identify the task and must stay as they are.
         if text[-1] in (GIVEN, DEFAULT):
             ending = ""  # The text has its marks.
         elif text.startswith(_CALL):
             ending = MARK
         else:
             ending = MARK + GIVEN  # The text is a single value.
-        # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
+        # Some dictionaries need their marks in any case: the receiver would take them for named arguments, or refuse
+        # them. So their marks become a part of the text.
         if not needs_no_conversion and text[-1] == "}" and self._would_misread(args, kwargs):
             text, ending = text + ending, ""
 
@@ -130,6 +139,7 @@ class Parameters:
         # Each instance adds the claims about its own fields and attributes.
         for cls, attributes in objects.instances:
             layout_of(cls).claim(attributes, claims, objects)
+        # A *namesake* is a sent class that has the same name as another class, for example from another module.
         if objects.classes and (namesakes := _ambiguous_class_names(self._annotated, frozenset(objects.classes))):
             claims["namesakes"] = namesakes
         # Members of numeric enums and named tuples are sent by number or position, so a new version of the class could
@@ -162,7 +172,7 @@ class Parameters:
         if not defaults or not _is_plain_json(defaults):
             return encode(bound.args, bound.kwargs)
         bound.arguments.update(defaults)
-        if bound.kwargs:
+        if bound.kwargs:  # A keyword-only argument or `**kwargs` needs the longer form, which has no defaults.
             return encode(args, kwargs)
         # The receiver uses its own defaults, so the objects in ours must stay out of the claims. A separate
         # `with_objects` collects them, and that collection is discarded.
@@ -172,7 +182,7 @@ class Parameters:
         return _json_with_marks([values[one.name] for one in self._positional], marks)
 
     def _names(self, kwargs: Mapping[str, Any]) -> Names:
-        """Return the names of the arguments that :meth:`write` may turn into positional ones."""
+        """Return the names of the named arguments that :meth:`_encode` may send by position, by their positions."""
         if self._decorator_signature is not None:
             return {}
         return {
@@ -229,7 +239,11 @@ class Parameters:
         return arguments
 
     def _check_held_classes(self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None) -> None:
-        """Raise :class:`ValueError` if another class has changed the meaning of a restored argument or field."""
+        """Raise :class:`ValueError` if an argument or a field has changed its meaning with its annotation.
+
+        For example, the caller has sent a member of one enum as ``1``, and the parameter is annotated with another enum
+        here, in which ``1`` means something else.
+        """
         # The claim "places" says which enum or named tuple each argument or field held at the caller.
         if claims and "places" in claims:
             remarks: Remarks = []
@@ -258,6 +272,7 @@ class Parameters:
     def result(self) -> Expected:
         """The annotation of the result. The annotation ``None`` means an unused result, and accepts any value."""
         shape = Reader().shape_of(self._signature.return_annotation, scope_of(self._function))
+        # Skip this package's own wrappers, which have `_is_transparent`. Any further wrapper may change the result.
         inner = inspect.unwrap(self._function, stop=lambda layer: not hasattr(type(layer), "_is_transparent"))
         subject = f"the result of `{self._name}`"
         return Expected(subject, ANY if shape is NONE else shape, decorator_may_convert=hasattr(inner, "__wrapped__"))
@@ -269,6 +284,7 @@ class Parameters:
 
     def has_name(self, name: str, count: int) -> bool:
         """Return true if the signatures show that this named argument fits after ``count`` positional ones."""
+        # One of the positional arguments already fills the parameter with this name.
         if any(one.name == name and one.kind is not one.POSITIONAL_ONLY for one in self._positional[:count]):
             return False
         outer = self._decorator_signature.parameters if self._decorator_signature else ()
@@ -370,7 +386,9 @@ class Parameters:
         return None
 
     def _arguments(self, data: Any, payload: bytes, origin: Origin) -> tuple[list[Any], dict[str, Any]]:
-        """Return the JSON of the positional and the named arguments."""
+        """Divide the parsed input ``data`` into positional and named arguments, whose values are still plain JSON."""
+        # There are three cases: the longer form with "args" and "kwargs", a foreign object whose keys name the
+        # arguments, and values by position. `given` maps positions to values.
         kwargs = {}
         if not isinstance(data, dict):
             given = self._given_by_position(data, payload, origin)
@@ -403,7 +421,10 @@ class Parameters:
         return dict(enumerate(self._unmarked(value))) if payload else {}
 
     def _split(self, given: Mapping[int, Any], names: Names) -> tuple[list[Any], dict[str, Any]]:
-        """Return the positional and the named arguments. A value after a gap is passed by its parameter's name."""
+        """Return the positional and the named arguments.
+
+        A value is passed by name if the caller has named it, or if an earlier parameter was left to its default.
+        """
         args: list[Any] = []
         kwargs = {}
         for index, value in given.items():
@@ -440,7 +461,8 @@ class Parameters:
         """Return the arguments for a list, if the function accepts both one argument and as many as it has items."""
         may_be_one = self.expected.may_be_first_argument(value)
         doubt = f"could mean 1 or {len(value)} arguments"
-        # Many annotations omit `None`, so it is no evidence against several arguments.
+        # The list is one argument if it fits the first annotation and its first item does not, as `[1, 2]` for
+        # `list[int]`. A first item of `None` proves nothing, because many annotations omit `None`.
         if may_be_one and value[0] is not None and not self.expected.may_be_first_argument(value[0]):
             # Earlier releases have split such a list, and a caller may rely on that despite the annotation.
             if len(value) == len(self._positional):
@@ -507,6 +529,7 @@ def _accepts_keyword(signature: inspect.Signature, name: str) -> bool:
 
 
 def _own_signature(wrapper: Any) -> inspect.Signature:
+    """Return the signature of a decorator's wrapper itself. By default, ``inspect`` returns the wrapped function's."""
     return _signature(wrapper if inspect.isfunction(wrapper) else wrapper.__call__, follow_wrapped=False)
 
 

@@ -4,11 +4,16 @@
 //! starts a ractor actor for that key, an *instance*, and hands it one message at a time. `ShardedInstance` is the
 //! host's handle for it. The instance has *taken* a message if the actor may have seen it.
 //!
-//! The *depth* of a message is the number of handlers that wait for it in a chain of nested calls. A *marker* is an
-//! entry in the actor's mailbox that tells when all earlier messages are handled (see `message_in_flight`).
+//! The host calls `start`, then `pass` and `take_outcome` for each message, and finally `stop` or `kill`. These methods
+//! reach the application's actor type through `code`, an `ErasedActor`.
 //!
-//! `ActorLifecycle` (`life`) is the state that the host shares with the actor: its start, its running callback and its
-//! failure. A `MessageInFlight` tracks one message from its delivery until its outcome is known.
+//! ractor does not tell when a message has been handled, or whether a failed actor has seen it. So each message is sent
+//! between two *markers*: dummy calls that ractor drops when their turn comes, which the sender notices. A
+//! `MessageInFlight` watches the two markers of one message, and derives its outcome from them.
+//!
+//! The application's actor runs inside a wrapper (`guarded`), which records its start, its running callback and its
+//! failure in an `ActorLifecycle` (`life`) that the host can read. The *depth* of a message is the number of handlers
+//! that wait for it in a chain of nested calls.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -62,6 +67,7 @@ pub(super) struct ShardedInstance {
 /// The outcome of a call. `None` if the instance has not taken it, so that it stays with the host.
 type InstanceReply = BoxFuture<'static, Option<Result<Bytes, DeliveryFailure>>>;
 
+// `Make` is the application's closure that creates an actor and its arguments.
 impl<A: Actor> ErasedActor for Make<A> {
     fn spawn(
         &self,
@@ -72,6 +78,7 @@ impl<A: Actor> ErasedActor for Make<A> {
         let (guarded, arguments) = guarded::make(self, member, cx, life)?;
         let (actor, starting) =
             ractor::ActorRuntime::spawn_instant(None, guarded, arguments).map_err(|why| why.to_string())?;
+        // `starting` yields the actor's async task once the start has succeeded. That task ends with the actor.
         let end = async move {
             if let Ok(Ok(task)) = starting.await {
                 let _ = task.await;
@@ -202,6 +209,7 @@ impl ShardedInstance {
         Some(async move { drop(life.failure().await) })
     }
 
+    /// Kills the actor and all its descendants.
     pub(super) fn kill(&self) {
         family::kill(&self.actor);
     }

@@ -4,8 +4,16 @@
 //! A file in the hidden directory is a *draft*. An entry's *note* is metadata from the node, such as its modification
 //! time there, and whether the command has written it.
 //!
-//! The node's clock may differ from this machine's, so the files that the command has written do not keep the node's
-//! modification times. They get times just before their *arrival* here, in the order in which they were written.
+//! The goal is that the files look as if the command had run on this machine.
+//!
+//! **Times.** Tools such as `make` compare modification times, and the node's clock may differ from this machine's. So
+//! the files that the command has written do not keep the node's times. They get times just before their *arrival*
+//! here, in the order in which they were written (`new_times`).
+//!
+//! **Permissions.** The node's umask should have no effect. So `wanted_mode` takes only three facts from a returned
+//! file: whether it is executable, read-only or private. For example, 0644 becomes 0666, to which the local umask
+//! applies when the draft is created. If the file replaces a local one, it gets the local file's permissions instead,
+//! adjusted for the same three facts (`mode_after`).
 //!
 //! # Invariants
 //!
@@ -162,6 +170,7 @@ impl Staging {
         if let Some(parent) = file.name.parent() {
             create_inside(&self.root, parent, MODE_BITS).map_err(with_path(parent))?;
         }
+        // The backup is `BACKUPS/N/NAME`, with the lowest number `N` for which that path is free.
         let is_taken = |name: &PathBuf| match self.root.join(name).symlink_metadata() {
             Ok(_) => true,
             Err(error) => error.kind() == ErrorKind::NotADirectory,
@@ -201,6 +210,7 @@ impl Staging {
         files: &[&StagedFile],
         mut before_rename: impl FnMut(&StagedFile) -> io::Result<()>,
     ) -> io::Result<BTreeSet<PathBuf>> {
+        // `restricted` collects the names that this method returns.
         let (new_times, mut restricted) = (self.new_times(), BTreeSet::new());
         // The times of the directories are computed now, before any move changes them. Fetching only some files again
         // must not make a directory look newly built.
@@ -296,7 +306,8 @@ impl Staging {
 }
 
 impl NewTimes {
-    /// Returns the local time of a file or a directory, if the command has written it and not dated it back.
+    /// Returns the local time of a file or a directory that the command has written. It is `None` for any other entry,
+    /// and if the command has set an earlier time itself, as `cp -p` does.
     fn local_time(&self, note: EntryNote) -> Option<u64> {
         self.0.get(&note.modified_ns).copied().filter(|_| note.is_new)
     }
@@ -309,7 +320,8 @@ impl StagedFile {
         self.note.map_or(SentVersion::Unknown, |note| note.sent.map_or(SentVersion::NotSent, SentVersion::Content))
     }
 
-    /// Gives the draft the permissions of the file that it replaces, or else the group that its directory hands down.
+    /// Gives the draft the permissions of the file that it replaces. If the destination's directory has the setgid bit,
+    /// the draft first gets that directory's group, as a file that was created there would.
     fn adapt_to(&self, destination: &Path, restricted: &mut BTreeSet<PathBuf>) -> io::Result<()> {
         if let Some(Ok(parent)) = destination.parent().map(fs::metadata)
             && parent.mode() & SETGID != 0
@@ -383,7 +395,8 @@ fn wanted_mode(mode: u32, note: Option<EntryNote>) -> u32 {
     (READ_BITS | write | execute) & mode_limit(mode, note)
 }
 
-/// Returns the most permissions that a returned file or directory may get.
+/// Returns the most permissions that a returned file or directory may get. It is *private* if the command has given
+/// other users fewer permissions than the node's umask would have. These restrictions then stay.
 fn mode_limit(mode: u32, note: Option<EntryNote>) -> u32 {
     // Without a note, the umask of the node is unknown. A file with fewer permissions than the common umask allows is
     // then treated as private.

@@ -184,6 +184,8 @@ impl IntoFuture for Watching {
 
     fn into_future(self) -> Self::IntoFuture {
         async move {
+            // The watch begins after the caller's revision, or else with a snapshot, or else at the newest revision.
+            // With a snapshot, zero is a placeholder until the first page has been read.
             let reading = (self.has_snapshot && self.after.is_none()).then(SnapshotProgress::default);
             let after = match self.after {
                 Some(revision) => revision,
@@ -192,7 +194,8 @@ impl IntoFuture for Watching {
             };
             let origin = match self.after {
                 Some(_) if self.is_foreign => RevisionOrigin::Foreign,
-                // A stale read may return an older revision than the caller has seen.
+                // The caller's revision is compared with the newest one before any change is read. A client with stale
+                // reads skips this, because a node that lags behind would make a valid revision look too new.
                 Some(_) if !self.client.is_stale() => RevisionOrigin::Unchecked,
                 _ => RevisionOrigin::Own,
             };
@@ -246,7 +249,7 @@ struct Watcher {
     /// All changes up to this revision were reported or are in a page.
     after: Revision,
     origin: RevisionOrigin,
-    /// The cluster that has responded last, if it can change.
+    /// The id of the cluster that has responded last. It is `None` for a client whose cluster cannot change.
     cluster: Option<ClusterId>,
     /// The snapshot that is being read, if there is one.
     reading: Option<SnapshotProgress>,
@@ -289,7 +292,8 @@ impl Watcher {
         }
         loop {
             if let Some((event, is_mid_snapshot)) = self.ready.pop_front() {
-                // A response contains all changes of a revision.
+                // A response contains all changes of a revision, so any further change of this revision is next in
+                // `ready`.
                 let next = self.ready.front().and_then(|(next, _)| next.changed_at());
                 let is_last = next.is_none() || next != event.changed_at();
                 return Some((Ok(Told { event, is_last, is_mid_snapshot }), self));
@@ -349,9 +353,11 @@ impl Watcher {
         if self.has_changed_cluster() {
             return Ok(());
         }
+        // The changes will be read from the revision of the first page, which is the oldest.
         if is_first {
             self.after = page.revision;
         }
+        // Remember which keys this page covers, and continue after its last key if there are more.
         self.reading = None;
         if let Some((key, _)) = page.entries.last().filter(|_| page.more) {
             self.pages.push((key.clone(), page.revision));
@@ -396,9 +402,12 @@ impl Watcher {
     /// Reports the changes that the pages of a snapshot lack, and then its end. Returns the changes after that end.
     fn complete_snapshot(&mut self, mut changes: Vec<KeyChange>) -> Vec<KeyChange> {
         let Some(end) = self.pages.iter().map(|(_, revision)| *revision).max() else { return changes };
+        // `end` is the revision of the newest page. The changes up to there belong to the snapshot, and `true` marks
+        // their events as `is_mid_snapshot`.
         let later = changes.split_off(changes.partition_point(|change| change.revision <= end));
         changes.retain(|change| !self.is_in_a_page(change));
         self.ready.extend(changes.into_iter().map(|change| (event(change), true)));
+        // `after` has already advanced to the end of this response. If it has reached `end`, no change is missing.
         if self.after >= end {
             self.pages.clear();
             self.ready.push_back((WatchEvent::Progress { revision: end }, false));
@@ -424,6 +433,7 @@ fn event(change: KeyChange) -> WatchEvent {
 
 /// Returns the newest acknowledged revision.
 async fn newest(client: &Client) -> Result<Revision, Error> {
+    // Every page of keys carries that revision, so this reads the smallest possible page.
     Ok(Listing::new(client.clone(), String::new()).keys_only().limit(1).await?.revision)
 }
 

@@ -94,8 +94,8 @@ pub(in crate::tasks) struct Workflows {
     standings: Table<SuspensionState>,
     /// The queued signals of all tasks.
     inbox: SignalQueues,
-    /// For each task that a signal has started, the definition of the next task. That task starts if this one returns
-    /// its result while signals are queued (see `starters`).
+    /// The *starter* of each task that a signal has started: the definition of a successor. If the task returns its
+    /// result while signals are still queued, the successor starts and receives them (see `starters`).
     starters: Table<Starter>,
     /// The current inputs of the job members that have restarted. Each restart begins a *round* of the task, with a new
     /// input (see `restarts`). These rounds are not the counters in `lines`.
@@ -106,12 +106,12 @@ pub(in crate::tasks) struct Workflows {
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
-    /// The open races, which are waits for the first of several signals or steps. For each of these *sources*, there is
-    /// a pair of the source's key and the name of the waiting step.
+    /// The open races, which are waits for the first of several signals or steps, their *sources*. If the step `reply`
+    /// waits for `yes` or `no`, there are two entries: `((task, "yes"), "reply")` and `((task, "no"), "reply")`.
     listeners: OrdSet<(StepKey, Arc<str>)>,
-    /// The names of the steps whose jobs have not ended.
+    /// The children of a step form a job. This has the jobs that have not ended, each with the name of its step.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
-    /// The steps whose undo has failed, by [`StepRecord::failed_undo`].
+    /// The steps whose undo task has failed, by the id of that undo task or of its newest replay.
     failed_undos: OrdMap<TaskId, StepKey>,
     paused: OrdSet<TaskId>,
     /// The number of tasks that sleep.
@@ -123,11 +123,12 @@ pub(in crate::tasks) struct Workflows {
     /// The data that gives work a new idempotency key after it was undone. Suppose that a workflow charges a card,
     /// fails, and refunds the charge. Its replay must charge again, so it must not reuse the old key.
     ///
-    /// The data is stored for each *line*: a workflow without a parent, and the replays that share its keys. Despite
-    /// the name of the type, it is unrelated to the module `lineages`.
+    /// A workflow without a parent and its replays form a *line*. There are two tables, which this file only counts,
+    /// saves and restores:
     ///
-    /// * `rounds` counts how often the child at each *place* was undone. A place is a hash of the parent's key and of
-    ///   the child's step, number, task type and input. The count is part of the child's key (see `child_keys`).
+    /// * `rounds` counts, for each line, how often each child was undone. The count is part of the child's key, so the
+    ///   next charge gets a new key. A child is identified by its *place*, a hash that includes its step and its input
+    ///   (see `child_keys`).
     /// * `retired` has the idempotency keys of workflows whose work was undone. A new task with such a key joins the
     ///   old line, even after its records have expired (see `retired_keys`).
     lines: LineageRounds,
@@ -343,6 +344,7 @@ impl Workflows {
         let size = self.sizes.entry(task).or_default();
         (size.steps, size.bytes) = (size.steps + 1, size.bytes + step.record.outcome_bytes());
         size.with_children += u32::from(step.has_children());
+        // Enter the step into each index that applies to it. `key.1` is its name. `remove` mirrors these lines.
         self.timers.extend(step.timer().map(|moment| (moment, key.clone())));
         self.listeners.extend(step.open_sources().map(|source| ((task, source), key.1.clone())));
         self.open_jobs.extend(step.open_job().map(|job| ((task, job), key.1.clone())));
@@ -470,7 +472,8 @@ impl Tasks {
                 SuspensionState::Asleep(_) | SuspensionState::AsleepAny(_) => {
                     let is_open =
                         |name: &Arc<str>| self.workflows.step(task, name).is_some_and(|step| !step.is_ready());
-                    // A sleeping task has no stopping attempt, and is `returned`: it waits for a further attempt.
+                    // None of the awaited steps may be ready, or the task would be awake. A sleeping task also has no
+                    // stopping attempt, and is among the `returned` tasks, which wait for a further attempt.
                     let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
                     waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }

@@ -21,6 +21,10 @@
 //! * An attempt that could see the signal has ended. It may have acted on the signal without storing anything. To
 //!   notice this, the wait stores the number of the first attempt that can see the signal (`first_reader`).
 //!
+//! For example, a wait takes its signal while the task sleeps after attempt 1, so `first_reader` is 2. If attempt 2
+//! runs newer code without this wait, it may withdraw the wait, as long as it has reached no further step. Attempt 3
+//! may not, because attempt 2 could have seen the signal.
+//!
 //! An attempt that is suspended at the wait has not seen the signal, so both fields are set again at that moment.
 //! `note_unreceived` sets them, and `is_unreceived_at` compares them with the task's progress.
 //!
@@ -59,6 +63,7 @@ impl Tasks {
         (is_cancelled, requeued_as): (bool, Option<&str>),
         entry: &mut Step<'_>,
     ) -> Result<(), Refused> {
+        // This refuses any attempt but the live one, and returns the attempt's number.
         let attempt = self.attempt_for_steps(task, fence)?;
         let stored = self.workflows.step(task, name).ok_or(Refused::NotFound)?.clone();
         let (wait, workflows) = (&stored.record, &mut self.workflows);
@@ -110,6 +115,7 @@ impl Tasks {
         let wait = self.workflows.step(task, name).map(|stored| &stored.record);
         if wait.is_some_and(|wait| wait.outcome.is_some() && self.is_withdrawable(task, wait)) {
             let last = self.workflows.last_reached(task);
+            // A task has a live attempt if it has a grant.
             let (attempts, live_attempt_can_see) = {
                 let record = self.records[&task].record();
                 (record.attempts, record.grant().is_some() && !is_suspended)
@@ -126,8 +132,10 @@ impl Tasks {
 impl Workflows {
     /// Returns true if a step is a wait for a signal that is open, or that has taken a signal which can return.
     fn can_withdraw(&self, task: TaskId, wait: &StepRecord) -> bool {
-        // These are the three places of a signal: it came from the queue (1), or the wait is not a race, so that its
-        // list of competitors `of` is empty (3), or it is another step, which only this race has read (2).
+        // A signal can return from each of its three places:
+        // * It came from the queue.
+        // * It is stored in the wait itself, which is no race, so that its list of sources `of` is empty.
+        // * It is another step, which only this race has read.
         let can_return =
             || wait.queued_as.is_some() || wait.of.is_empty() || self.signal_taken_by(task, wait).is_some();
         let has_signal = || matches!(wait.outcome, Some(StepOutcome::Value(_))) && can_return();
