@@ -14,9 +14,12 @@
 //! time, the revision counter and the list of changes of the current command. It is unrelated to a workflow's steps.
 //!
 //! A part does not know how much memory the others use. So this file computes its limits before the call. The main one
-//! is `room`, the number of bytes that may still be added under the quota.
+//! is `room`, the number of bytes that may still be added under the quota. The `room_for_…` methods also consider the
+//! quota of the name's prefix. They take a `Growth`, which says why the data grows, because work that was accepted
+//! earlier gets more room than a new request. After a refusal, `room.explain` names the quota that is full.
 //!
-//! Throughout, a `run` is one process (incarnation) of a node.
+//! A `run` is one process (incarnation) of a node, except in `follow_runs`, where it is the task of a schedule. A
+//! session is *hosted* by the process in which its client lives.
 
 use std::time::Duration;
 
@@ -57,6 +60,7 @@ impl State {
     pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
         let (previous, first_change) = (self.time, changes.len());
         self.time = self.time.max(time);
+        // The revision and the hash of the state, with which `settle` finds out at the end if anything has changed.
         let before = (self.revision, self.content_without_roster());
         let answer = match command {
             Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
@@ -250,6 +254,7 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
 
         match operation {
+            // A submission is refused if its task type is draining, or if a prefix's quota or the cluster's is full.
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
                 let submission = operation.submission().unwrap_or(Submission::NONE);
                 self.pauses.check_submission(submission.tasks, &self.tasks)?;
@@ -263,6 +268,7 @@ impl State {
                 Err(Refused::Conflict { current: Revision(0) })
             }
             Operation::Schedule(operation) => {
+                // Refuse a client whose clock is far behind. The schedules submit their tasks through `submitter`.
                 Schedules::check_clock(operation, now.date)?;
                 let (tasks, pauses) = (&mut self.tasks, &self.pauses);
                 let submitter = &mut TickSubmitter { tasks, pauses, room, share, ceilings, step };
@@ -273,12 +279,14 @@ impl State {
                 Ok(Answer::Ok)
             }
             Operation::Job(job, action) => {
+                // A job is also subject to the quota of its own name's prefix, `of_job`.
                 let tokens = (self.version >= Version::V9).then_some(&self.tokens);
                 let allowance = Allowance { tokens, of_job: ceilings.ceiling_of(&job.name, &self.tasks), ..allowance };
                 self.tasks.change_job(job, action, allowance, step)
             }
             Operation::Replay(replay) => self.tasks.replay(replay, allowance, step).map(Answer::Replayed),
             Operation::Step { task, name, action } => self.change_step((*task, name), action, changes),
+            // A client's repair of a paused task.
             Operation::Remedy { task, remedy } => self.remedy(*task, remedy, changes),
             Operation::SignalWithStart(request) => self.signal_with_start(request, changes),
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
@@ -295,6 +303,7 @@ impl State {
             Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) | Operation::Idempotent(_) => {
                 unreachable!("keys come first")
             }
+            // An attempt's checkpoint, progress or warning.
             Operation::Report { task, fence, report } => self.tasks.report((*task, *fence), report, room, step),
             Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
             Operation::Tree(operation) => self.change_tree(operation, changes),
@@ -352,14 +361,19 @@ impl State {
                 self.joins.admit(join, now, self.version, has_session).map(|since| Answer::Joined { since })
             }
             Operation::Token(operation) => self.tokens.execute(operation, now),
+            // An operator releases or drops tasks that are held after a restore or a recovery.
             Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
+            // A worker sets its default options for some task types.
             Operation::DeclareDefaults(worker, defaults) => self.nodes.declare(*worker, defaults).map(|()| Answer::Ok),
+            // A client has the results of these tasks, so their records may be evicted early.
             Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks, pressure),
             Operation::RemoveArchived(tasks) => self.tasks.remove_archived(tasks),
+            // Removes dead tasks.
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
             Operation::Erase(tasks) => {
                 self.tasks.erase(tasks).inspect(|_| self.tasks.erase_released_uploads(|| self.schedules.uploads()))
             }
+            // A client announces an upload, a file that it sends with a command.
             Operation::Announce(announcement) => self.tasks.announce(announcement, room, ceilings, self.time),
             Operation::Pause(operation) => {
                 let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;
@@ -467,7 +481,7 @@ impl State {
         executed.map_err(|why| room.explain(why))
     }
 
-    /// Renews the sessions that exist, and returns the others.
+    /// Renews the sessions that exist, and returns the others. The master is told only of the sessions of nodes.
     fn renew(&mut self, sessions: &[SessionId], changes: &mut Vec<ClusterChange>) -> Vec<SessionId> {
         let (mut renewed, mut ended) = (Vec::new(), Vec::new());
         for &session in sessions {
@@ -548,6 +562,7 @@ impl State {
     /// through a change.
     fn decide(&mut self, command: &MasterCommand, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        // The arms that return early need no `Void` (see below). The others yield their task, if any, and their result.
         let (task, result) = match command {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
                 let run = NodeRun { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
@@ -650,6 +665,7 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
+        // The master may have decided before it knew of an operator's order, such as the draining of this worker.
         self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
         // The task's prefix is so far over its quota that its tasks get no attempts.
         if self.is_halted(attempt.task) {
@@ -664,6 +680,7 @@ impl State {
             self.nodes.defaults_of(session),
             step,
         )?;
+        // For an external worker, the grant names only the node to which it is connected, so record the worker, too.
         if run.outside.is_some() {
             self.tasks
                 .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });
@@ -673,6 +690,7 @@ impl State {
 
     fn open_node(&mut self, run: NodeRun, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let NodeRun { node, incarnation, .. } = run;
+        // Refuse an invalid offer or TTL, and a build that cannot read the log of this cluster.
         self.check_node(&run, ttl)?;
         self.check_build(&run.offer)?;
         // The link to a removed worker may still be open for a moment.

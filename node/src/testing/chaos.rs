@@ -26,12 +26,14 @@ pub(super) async fn run<T: Target + Send + 'static>(
     mut workload: impl AsyncFnMut(u64),
 ) -> Result<(), StartError> {
     let (timeline, is_over) = (cluster.timeline().clone(), Arc::new(AtomicBool::new(false)));
-    // The thread sends the result of the schedule through `report`. Dropping `cancel` stops the thread.
-    let ((report, mut verdict), (cancel, cancelled)) = (oneshot::channel(), oneshot::channel());
+    let (report, mut verdict) = oneshot::channel();
+    // Dropping `cancel` stops the thread.
+    let (cancel, cancelled) = oneshot::channel();
     let (end_workload, workload_ended) = oneshot::channel::<()>();
     let is_over_flag = is_over.clone();
     // The timeline is the log of the faults. It is told which call of the workload is running.
     timeline.set_call(0);
+
     let thread = std::thread::spawn(move || {
         harness::runtime().block_on(async {
             tokio::select! {
@@ -43,6 +45,7 @@ pub(super) async fn run<T: Target + Send + 'static>(
     });
     // However this future ends, the guard stops the thread and gives the cluster back.
     let _schedule = ScheduleThread(Some((thread, cancel, give_back)));
+
     let work = async {
         for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
             timeline.set_call(number);
@@ -52,6 +55,7 @@ pub(super) async fn run<T: Target + Send + 'static>(
         }
         drop(end_workload);
     };
+    // The verdict comes first only if the schedule has failed, or has given up waiting for the workload.
     let verdict = tokio::select! {
         verdict = &mut verdict => verdict,
         () = work => verdict.await,

@@ -9,6 +9,10 @@
 //! or until the attempt is cancelled or loses its session. After that, the attempt is *gone*. If the worker cannot run
 //! an attempt, it *hands it back*, so that the master can place the task again.
 //!
+//! `self.attempts` keeps the books: an attempt is `running`, has `ended` with a result that is not judged yet, or is
+//! gone. A gone attempt whose handler was told to return and has not done so yet is *stopping*. `attempts.stop` makes a
+//! running attempt stopping, and `attempts.forget` is called for a judged or cancelled one.
+//!
 //! Three situations complicate this:
 //!
 //! * **The master is unreachable.** The session then ends by the worker's own clock, and the handlers are stopped,
@@ -20,7 +24,8 @@
 //!   asks their handlers to return early. In both cases, it leaves with a `Goodbye`.
 //!
 //! The same state machine also represents an external worker (`is_outside`), whose attempts run in a *program* that
-//! fetches them over HTTP.
+//! fetches them over HTTP. If that program finishes tasks quickly, the worker *prefetches*: it asks for more attempts
+//! than it has slots, and they wait at this node, so that a free slot need not wait for a commit.
 //!
 //! `step` is the entry point. It calls `on_time`, then the `on_*` method for the input, and finally
 //! `send_due_messages`. An attempt begins in `on_dispatch`, returns in `on_finished`, and is forgotten when the master
@@ -67,6 +72,8 @@ use crate::wire::MAX_VALUE;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Worker {
     config: Config,
+
+    // The master and the session.
     /// Other nodes to which a link is up.
     links: BTreeSet<NodeId>,
     /// The highest epoch that a master's message has named.
@@ -79,10 +86,13 @@ pub struct Worker {
     lapsed: Option<WorkerSession>,
     /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
-    /// Tracks if the master may not know the present offer yet.
+    /// The progress of the latest change of the offer. It is pending until the master has responded to a `Hello` with
+    /// that offer.
     announcement: OfferAnnouncement,
     /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
+
+    // The attempts and their resources.
     /// The attempts that are running, that were told to stop, or whose results are not judged yet.
     attempts: Attempts,
     /// The attempts that were lost with a session although this process lived on. They are handed back after the next
@@ -96,6 +106,8 @@ pub struct Worker {
     held_by_old_sessions: Resources,
     /// The GPUs that the offer lists as taken.
     taken_gpus: GpuSet,
+
+    // The requests to the master, and the shutdown.
     /// The highest fence that was dispatched since the last hello.
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
@@ -106,6 +118,8 @@ pub struct Worker {
     run_state: RunState,
     /// True if the program of an external worker is ending. Its session stays until it leaves.
     is_closed: bool,
+
+    // The facts from which the offer is computed.
     /// Only in cluster version 3, where external workers have no sessions: their slots and task types, which the node
     /// offers beside its own. `None` if there never were any.
     shares: Option<Vec<Share>>,
@@ -209,6 +223,7 @@ impl Worker {
         self.lend(now);
         self.review_resources(now);
         self.review_resource_holders(now);
+        // The offer also says how many attempts to prefetch. `announce_offer` schedules a `Hello`.
         if self.prefetch.size() != prefetch_size_before {
             self.announce_offer(now);
         }
@@ -227,6 +242,7 @@ impl Worker {
         let attempt_timeout = self.attempts.next_deadline();
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
         let survival_end = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
+        // The offer can change with time, through the loans of slots and through the size of the prefetch.
         let offer_change = self.attempts.loans.next_deadline().min(self.prefetch.next_deadline());
         request.min(session_end).min(attempt_timeout).min(goodbye).min(survival_end).min(offer_change)
     }
@@ -342,6 +358,7 @@ impl Worker {
         if epoch < self.epoch {
             return;
         }
+        // A new master must get a `Hello`.
         if epoch > self.epoch || self.master != Some(from) {
             self.epoch = epoch;
             self.master = Some(from);
@@ -471,10 +488,12 @@ impl Worker {
             && !is_fence_known
             && !is_kind_withdrawn;
         let gpus = options.gpus_of(attempt.number);
+
         // Hand the attempt back if it may not start, or if its resources are not free. The master may have chosen GPUs
         // that are in use here; `review_gpus` then puts that into the offer.
         let Some(allocation) = self.find_allocation(&options, gpus).filter(|_| may_start) else {
             self.review_gpus(now, gpus);
+            // `decline` marks the attempt as gone, and tells if it is certain that it never started here.
             let never_started = self.attempts.decline(fence, attempt);
             return self.hand_back(now, attempt, fence, never_started, effects);
         };
@@ -498,6 +517,7 @@ impl Worker {
     /// Returns a grant to the master. If the attempt `never_started`, even an at-most-once task may run elsewhere.
     fn hand_back(&mut self, now: Nanos, attempt: Attempt, fence: Fence, never_started: bool, effects: &mut Effects) {
         self.send_to_master(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
+        // A worker that prefetches has asked for too much, so it stops prefetching for a while.
         if never_started && self.prefetch.is_expected() {
             self.prefetch.pause(now);
             // The master considers this worker full until its next request.
@@ -538,11 +558,13 @@ impl Worker {
     /// Handles the return of a handler. If the handler was told to stop, its success is reported, and the log judges it
     /// (D5). Its failure is not, because it only says that the handler was stopped.
     fn on_finished(&mut self, now: Nanos, fence: Fence, outcome: Outcome, effects: &mut Effects) {
+        // Free the attempt's resources. The prefetch counts the successes, to measure the speed of the worker.
         self.prefetch.on_end(fence);
         self.allocations.remove(fence);
         if matches!(outcome, Outcome::Done { .. }) {
             self.prefetch.on_result(now, self.running(), self.config.offer.slots);
         }
+
         // The attempt has missed its deadline, so it fails as timed out, whatever its handler has returned.
         if let Some(&Running { attempt, is_late: true, .. }) = self.attempts.running().get(&fence) {
             let has_reported_timeout = matches!(outcome, Outcome::Faulted { cause: FailureCause::TimedOut, .. });
@@ -553,6 +575,7 @@ impl Worker {
             };
             return self.report(fence, attempt, outcome, effects);
         }
+
         // After `Input::Stop`, the attempt was held until its handler returned. The shutdown is the likely cause of a
         // failure, so the attempt is marked as gone without a report, and another node may start it.
         if self.is_stopping() && matches!(outcome, Outcome::Failed { .. } | Outcome::Faulted { .. }) {
@@ -562,6 +585,7 @@ impl Worker {
         if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.on_returned(fence) {
             self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
         }
+
         // Report the outcome. The flag is true if the handler was told to stop, in which case only a success counts.
         match self.attempts.reporting_attempt(fence) {
             Some((attempt, false)) => self.report(fence, attempt, bounded(outcome), effects),

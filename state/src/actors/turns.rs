@@ -109,10 +109,12 @@ impl State {
             return Ok(Vec::new());
         }
         let submission = Submission { tasks: &tasks, ..Submission::NONE };
+        // Refuse a task whose type is draining.
         self.pauses.check_submission(&tasks, &self.tasks)?;
         if !self.tasks.has_room(submission, self.quota) {
             return Err(full());
         }
+        // The part of the quota that tasks may take.
         let share = self.share_of_tasks();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.submit(submission, room, share, step)
@@ -221,7 +223,8 @@ impl Actors {
 
     /// Applies the effects of turns. Their tasks were submitted before.
     fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[AnswerSource], step: &mut Step<'_>) {
-        // `source` is the last task or message, which an `Await` after it waits for.
+        // `source` is the last task or message, which an `Await` after it waits for. It is `Ok` with the thing to wait
+        // for, or `Err` with the outcome if that is known already.
         let (mut tasks, mut source) = (tasks.iter(), None);
         for effect in effects {
             match effect {
@@ -260,8 +263,8 @@ impl Actors {
         if count <= 1 {
             return self.fail_first(actor, ActorFailure::Refused(why.to_string()), retry, step);
         }
-        // The new stamp makes the host fetch the letters again.
-        // `singly_through` is the last letter that the host must run in a batch of its own.
+        // `stamp` returns the mailbox's new phase with a new stamp, which makes the host fetch the letters again. Up to
+        // the letter `singly_through`, each letter then forms a batch of its own.
         let (phase, singly_through) = (stamp(actor, step), self.last_of_first(actor, count));
         self.set_mailbox(actor, Mailbox { phase, singly_through, ..self.mailboxes[actor] });
     }

@@ -104,9 +104,11 @@ impl Testbed {
         self.update_excuses();
         for index in 0..self.supervised.len() {
             self.report_panics(index);
-            // A crash or an exit without an excuse would fail the test, so it is only noted here. Otherwise
-            // `supervise_program` restarts the program if it has exited.
-            if self.describe_crash(index).is_some() || self.supervised[index].excused_until.is_none() {
+            // An exit that would fail the test is only noted here. After any other exit, `supervise_program` restarts
+            // the program. Neither call does anything if the program still runs.
+            let would_fail_test =
+                self.describe_crash(index).is_some() || self.supervised[index].excused_until.is_none();
+            if would_fail_test {
                 self.note_missed_exit(index);
             } else if !self.supervised[index].is_exit_reported
                 && let Err(error) = self.supervise_program(index)
@@ -241,7 +243,7 @@ impl Testbed {
         verdict
     }
 
-    /// Notes that the test has stopped the program of a node.
+    /// Resets the supervision of a node's program after the test has stopped it, so that the next process starts fresh.
     pub(super) fn forget_program(&mut self, index: usize) {
         self.sidecars.get_mut(index).into_iter().for_each(|sidecar| sidecar.child = None);
         // The last panics of this process must not be blamed on the next process.
@@ -309,7 +311,8 @@ impl Testbed {
             let is_affected = self.is_affected(index);
             let has_exited = self.program(index).and_then(Child::ended).is_some();
             let Supervision { excused_until, recent_panic, .. } = &mut self.supervised[index];
-            // An exit is not excused by a fault that has begun after it.
+            // An exit is not excused by a fault that has begun after it. So a program that has exited can only keep an
+            // excuse that it has already.
             if is_affected && (!has_exited || excused_until.is_some()) {
                 *excused_until = Some(extended);
                 if let Some(panic) = recent_panic {
@@ -331,7 +334,8 @@ impl Testbed {
         let Some(status) = self.program(index).and_then(Child::ended) else { return Ok(()) };
         let (name, now) = (self.program_name(index), Instant::now());
         let crash = self.describe_crash(index);
-        // In both of these cases, an error is returned below, which reports the exit to the test.
+
+        // A crash or an exit without an excuse fails the test. The returned error reports that exit.
         self.supervised[index].is_exit_reported = crash.is_some() || self.supervised[index].excused_until.is_none();
         if let Some(what) = crash {
             return Err(self.failure(index, &what));

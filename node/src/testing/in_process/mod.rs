@@ -79,7 +79,7 @@ pub struct TestCluster {
     own: Vec<NodeSettings>,
     /// The in-memory network between the nodes.
     hub: Hub,
-    /// The clock from which all nodes read the wall-clock time.
+    /// The clock from which all nodes read the wall-clock time. It is *rated*: a test can change its speed.
     clock: Clock,
     started: SystemTime,
     folder: Arc<TempDir>,
@@ -162,6 +162,7 @@ impl TestCluster {
         let settings = RemoteSettings { cluster: NAME.into(), nodes, profile, keyring: None, insecure: false, hub };
         let remote = Remote::connect(settings).await.map_err(start::node_runtime)?;
         let backend = External { remote, clock: self.clock.clone() };
+        // The calls are recorded for the history. `usize::MAX` takes the place of a node's number.
         Ok(Client::new(Arc::new(Recording::new(backend, usize::MAX, &self.recorder)), profile))
     }
 
@@ -288,6 +289,7 @@ impl TestCluster {
         let pairs = others.flat_map(|other| [(index, other), (other, index)]);
         // `listener` learns the address of `subject`.
         for (listener, subject) in pairs.filter(|(_, subject)| *subject >= self.initial_nodes) {
+            // `Was` gives the address of a member without saying that it is alive.
             let update = MemberUpdate::Was { node: self.members[subject].node, link: address(subject) };
             self.members[listener].running().into_iter().for_each(|node| node.tell(update));
         }

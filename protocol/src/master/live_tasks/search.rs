@@ -46,7 +46,7 @@ impl LiveTasks {
         fresh.chain(retried.map(|(class, ranks)| (class.to_ref(), ReadyTasks::Returned(ranks))))
     }
 
-    /// Returns true if a hook may be ready.
+    /// Returns true if a hook may be ready. `self.hooks` lists the classes in `self.ready` whose tasks are hooks.
     pub(in crate::master) fn has_hooks(&self) -> bool {
         self.fresh.has_hooks() || !self.hooks.is_empty()
     }
@@ -90,7 +90,8 @@ impl LiveTasks {
             return retried.filter(|(class, _)| !self.is_paused(class)).collect();
         }
 
-        // There are too many queues, so visit only the prefixes that these workers can serve.
+        // There are too many queues, so visit only the prefixes that these workers can serve. `beginnings` returns
+        // them, each as a task type with a label or without one.
         let prefixes = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
         // Lists the queues from the given requirements on. `may_start` leaves out those of jobs that let no further
         // member start.
@@ -122,6 +123,7 @@ impl LiveTasks {
 
     /// Returns true if any task is ready and was not placed.
     pub(in crate::master) fn has_any_ready(&self) -> bool {
+        // Every task in `taken` is also in `fresh`, so a greater length means that some task is not taken.
         !self.ready.is_empty() || self.fresh.len() > self.taken.len()
     }
 

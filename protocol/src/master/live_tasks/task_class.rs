@@ -9,7 +9,8 @@
 //!
 //! A **suspect** is a task under which so many workers have died that it may be the cause. Suspects have classes of
 //! their own, because they are placed in isolation. The first part of such a run is the suspect's **trial**: if the
-//! worker dies during it, the suspect is blamed. A **site** is a worker, or some of its GPUs.
+//! worker dies during it, the suspect is blamed. A **site** is a worker, or some of its GPUs. A **decline** is the
+//! record that a worker has returned the task without a failure, for example because its code cannot read the input.
 //!
 //! A task's `Avoidance` weakens as it waits, so that it does not wait forever, and its class changes with it. An
 //! ordinary retry goes from `Required` to `Preferred`. A suspect goes from `Required` through `Isolated` to
@@ -137,7 +138,7 @@ impl Avoidance {
         }
         // A single death of a worker says little, and the restarted node has free slots, so such a task does not wait
         // for another worker. Neither does a task that has failed twice at one site, because it has already waited
-        // once.
+        // once. `failed_on` lists each site only once, so more failures than sites show that a site was repeated.
         let has_failed_twice_at_one_site = failure_history.failures as usize > failure_history.failed_on.len();
         let until =
             if failure_history.failed_on.is_empty() || has_failed_twice_at_one_site { since } else { since + TIMEOUT };

@@ -42,8 +42,9 @@ pub(super) struct Heavy {
     errands: Vec<Errand>,
     /// The result for the next entry, during the step in which it arrives.
     applied: Option<Box<AppliedEntry>>,
-    /// The numbers (contexts) of the reads that consensus has confirmed in the step that reached the heavy entry.
-    reads: Vec<u64>,
+    /// The reads that consensus has confirmed in the step that reached the heavy entry. They must wait until it is
+    /// applied. Each is given by its *context*, the number under which `Replica::reads` stores its query.
+    held_reads: Vec<u64>,
 }
 
 impl Heavy {
@@ -59,7 +60,7 @@ impl Heavy {
 
     /// Keeps a read until the heavy entry is applied.
     pub(super) fn hold_read(&mut self, context: u64) {
-        self.reads.push(context);
+        self.held_reads.push(context);
     }
 
     /// Frees a state that a snapshot has replaced.
@@ -100,14 +101,14 @@ impl Replica {
 
     /// Continues with the result of an errand.
     pub(super) fn on_applied(&mut self, now: Nanos, applied: Box<AppliedEntry>, effects: &mut Effects) {
-        let reads = mem::take(&mut self.heavy.reads);
+        let held_reads = mem::take(&mut self.heavy.held_reads);
         // The tick makes consensus report the heavy entry as committed again. The code that applies entries then finds
         // this result with `take_applied`, and calls `adopt_applied` instead of applying the entry.
         self.heavy.applied = Some(applied);
         self.consensus.resume_applying();
         self.step_consensus(now, consensus::Input::Tick, effects);
 
-        for context in reads {
+        for context in held_reads {
             let Some(question) = self.reads.get(&context) else { continue };
             // Repeat the read that has waited for the heavy entry. A leader proposes little while applying is paused,
             // so it soon catches up. A follower that is behind another heavy entry might hold the read again and again,

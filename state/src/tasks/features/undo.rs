@@ -93,7 +93,7 @@ impl Undo {
         self.running.get(&task).map(|undoing| undoing.by)
     }
 
-    /// Returns the task that this one undoes.
+    /// Returns the original task of the undo task `by`, that is, the task that is undone by it.
     pub(in crate::tasks) fn undone_by(&self, by: TaskId) -> Option<TaskId> {
         self.tasks.get(&by).copied()
     }
@@ -278,15 +278,16 @@ impl Tasks {
         by
     }
 
-    /// Begins to undo an attempt after which the task runs again. Returns the time until which the task is pending.
+    /// Begins to undo an attempt after which the task runs again. Returns the time until which the task is pending:
+    /// `not_before` if there is nothing to undo, and otherwise `NEVER`, which `follow_undo` replaces at the end.
     pub(in crate::tasks) fn undo_before_retry(
         &mut self,
         id: TaskId,
         not_before: ClusterTime,
         step: &mut Step<'_>,
     ) -> ClusterTime {
-        let is_undone = self.undo_next(id, not_before, Duration::ZERO, step);
-        if is_undone && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before }
+        let has_undo_task = self.undo_next(id, not_before, Duration::ZERO, step);
+        if has_undo_task && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before }
     }
 
     /// Continues after an undo task has finished and closed: submits the next undo record, or allows the next attempt
@@ -301,7 +302,7 @@ impl Tasks {
         }
         // If the original task is closing, submit the next undo task of its steps, or end the closing.
         self.continue_closing(id, step);
-        // The original task may have ended, and its record may have expired.
+        // Allow the next attempt, if the original task waits for one. It may instead have ended, or have no record.
         if self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER }) {
             step.changes.extend(self.resume_at(id, not_before.max(step.time)));
         }
@@ -309,6 +310,7 @@ impl Tasks {
 
     /// Adds an undo record from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
     pub(in crate::tasks) fn restore_undo(&mut self, id: TaskId, number: u32, undo: Arc<TaskDefinition>) -> bool {
+        // The first invariant lists the tasks that may have records.
         let has_owner =
             self.running_fence(id).is_some() || self.undo.running.contains_key(&id) || self.workflows.is_closing(id);
         let is_next = number < MAX_UNDO && number == self.undo.next_number(id);

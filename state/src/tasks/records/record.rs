@@ -10,7 +10,11 @@
 //! The *spec* is the task as it was submitted: its type, its input (`payload`), its idempotency key (`once_key`) and
 //! its basic settings. The *options* hold further settings and facts. The *history* is the list of events that users
 //! see, one *line* for each. `past` is a separate list, in which the verdict of a recent attempt is found by its
-//! fencing token. A task of the kind `EXEC` runs a command.
+//! fencing token. A task of the kind `EXEC` runs a command. The history names only the node of each attempt, so some
+//! methods take `runners`, which knows the external worker behind that node.
+//!
+//! Each part is hashed together with a `Tag`, which keeps different parts with equal bytes apart. `Tag::Standing` is
+//! the tag of the task's state.
 //!
 //! # Invariants
 //!
@@ -288,6 +292,7 @@ impl Record {
     /// Returns the idempotency key of the original submission. For a replay or a retry, this is the key of the first
     /// task.
     pub(in crate::tasks) fn key_of_work(&self) -> Option<&str> {
+        // `origin` describes the first task, and is set only in a replay or a retry.
         self.options.origin().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
     }
 
@@ -351,6 +356,7 @@ impl Record {
 
     /// Returns true unless its submitter has chosen a retention period.
     pub(in crate::tasks) fn has_default_keep(&self) -> bool {
+        // A submitter may have chosen exactly the standard period, which only the option `has_chosen_keep` shows.
         self.spec.keep == STANDARD_KEEP && (self.options.is_empty() || !self.options.unpack().has_chosen_keep)
     }
 
@@ -487,7 +493,8 @@ impl Record {
         }
     }
 
-    /// Returns the spec with the defaults of the last worker applied, or the defaults for an undo task.
+    /// Returns the spec with the retries, the timeout and the backoff that actually apply. They can differ from the
+    /// submitted ones if the last worker has declared defaults, or if this is the undo task of a step.
     fn spec_in_force(&self) -> Arc<TaskSpec> {
         if self.options.defaults().is_none() && !self.options.undoes_step() {
             return self.spec.clone();

@@ -59,7 +59,9 @@ def describe_dependencies(options: AddOptions) -> dict[str, Any]:
 
 
 def _names_of(jobs: str | Iterable[str] | None) -> list[str]:
-    names = list(jobs) if isinstance(jobs, Iterable) and not isinstance(jobs, str) else [] if jobs is None else [jobs]
+    if jobs is None:
+        return []
+    names = list(jobs) if isinstance(jobs, Iterable) and not isinstance(jobs, str) else [jobs]
     if not all(isinstance(name, str) for name in names):
         raise TypeError("a job waits for other jobs by their names, as in `after=job.name`")
     return sorted(set(names))
@@ -79,7 +81,7 @@ def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, A
 
 
 def signature_of(options: Mapping[str, Any]) -> str:
-    """Return a hash of the options that each run of the program must repeat.
+    """Return a hash of the task options that each run of the program must repeat, to resume the same job.
 
     It need not cover the task types and inputs, because the cluster compares these for each task.
     """
@@ -171,13 +173,20 @@ def announced(sample: Sequence[NewTask], total: int) -> dict[str, int]:
 
 
 def _quota_bytes(task: NewTask) -> int:
-    """Return the bytes that a task needs beyond what every task needs, rounded up. See ``JobTask::weight``."""
+    """Return the quota that a task needs beyond the fixed amount for each task, in bytes.
+
+    This is an upper estimate of the cluster's own formula, ``JobTask::weight`` in the Rust code.
+    """
     size = len(task["payload_text"].encode())
+    input_bytes = size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0)
+
     names = ("kind", "needs", "tenant", "headers", "resources", "on_failure")
     option_bytes = len(json.dumps([task[name] for name in names if name in task]))
+
+    # A `one_per` key counts like one more limit.
     limits = [*task.get("limits", ()), *filter(None, [task.get("one_per")])]
-    permits = sum(PERMIT_BYTES + 2 * len(name.encode()) for name in limits) + (LIMITED_BYTES if limits else 0)
-    return size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0) + option_bytes + permits
+    limit_bytes = sum(PERMIT_BYTES + 2 * len(name.encode()) for name in limits) + (LIMITED_BYTES if limits else 0)
+    return input_bytes + option_bytes + limit_bytes
 
 
 _USAGE = "`add` takes a function and a list of inputs, or a list of calls"

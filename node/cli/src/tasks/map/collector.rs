@@ -85,6 +85,7 @@ impl Collector<'_> {
     /// can be cancelled, too. `is_stdout_open` is false if the reader of stdout has closed it.
     pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_stdout_open: bool) {
         let prints_json = is_stdout_open && self.output.is_json();
+
         // Stop submitting new lines.
         self.waiter.submitter.stopping.cancel();
         self.copied = CopiedPrefix::default();
@@ -172,6 +173,7 @@ impl Collector<'_> {
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
             // The acknowledgement is sent once the line's files in the results directory, if any, are durable.
             self.waiter.acknowledgements.add_saved(&ended.task.id, self.waiter.printer.files_of(&ended));
+            // Free the task's input, because the result may wait in the backlog for long.
             ended.task.line.payload = Vec::new();
         }
         self.waiter.submitter.backlog.add(ended);
@@ -184,6 +186,7 @@ impl Collector<'_> {
         let printed = waiter.printer.print(&ended, &mut self.copied).await;
         match printed {
             Err(OutputError::Missing(why) | OutputError::Damaged(why)) if waiter.may_remake(&ended) => {
+                // Count the line as in flight again, so that later results keep waiting for it.
                 waiter.submitter.backlog.begin(ended.task.line.number);
                 self.waits.push(waiter.remake(ended, why).boxed_local());
                 return Ok(());

@@ -57,6 +57,7 @@ pub(super) async fn run(args: Args, frame: &CommandFrame) -> Result<(), Diagnost
     let conditions = TasksQuery { kind, job, schedule, ..TasksQuery::default() };
     let (targets, spared) = find(conditions.clone(), cluster).await?;
     if targets.is_empty() && spared == 0 && !all {
+        // Fail if nothing was found because the job or the schedule does not exist.
         origin::check(&conditions, cluster).await?;
         output.note("no waiting or running task matches; `tenure ps` lists all of them");
     }
@@ -167,7 +168,9 @@ async fn cancel_found(
 /// Returns how many of the first tasks can be cancelled concurrently, because none of them waits for a later one.
 fn batch_len(targets: &[CancelTarget]) -> usize {
     let max = targets.len().min(BATCH_MAX);
-    (1..max).find(|&end| targets[..end].iter().any(|earlier| earlier.may_wait_for(&targets[end]))).unwrap_or(max)
+    // The batch ends before the first task for which an earlier task may wait.
+    let is_awaited = |index: usize| targets[..index].iter().any(|earlier| earlier.may_wait_for(&targets[index]));
+    (1..max).find(|&index| is_awaited(index)).unwrap_or(max)
 }
 
 /// Returns true if a task meets the conditions. A cancellation is final, so it does not rely on the node's filter

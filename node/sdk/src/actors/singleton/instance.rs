@@ -58,6 +58,7 @@ pub fn hosted<A: Actor>(
 struct SingletonCandidate<A: Actor> {
     /// The application's closure that creates the actor and its arguments.
     make: Make<A>,
+    /// This node's session in the set of candidates.
     member: HostSession,
     /// The channel to the instance, which carries one batch at a time. The instance stops when this is dropped.
     batches: Option<mpsc::UnboundedSender<MessageBatch>>,
@@ -76,6 +77,7 @@ struct SingletonInstance<M> {
 
 impl<A: Actor> ActorRunner for SingletonCandidate<A> {
     fn start(&mut self, fence: Fence, jobs: &mut HostFutures) {
+        // The guard `end_signal` cancels the token `ended` when it is dropped.
         let (sender, batches) = mpsc::unbounded_channel();
         self.batches = Some(sender);
         let end_signal = self.ended.insert(CancellationToken::new()).clone().drop_guard();
@@ -115,16 +117,16 @@ async fn run_instance<A: Actor>(
 
     // Serve messages until the actor ends. The watchdog never returns, but may kill the actor.
     let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), fence, &member);
-    // Yields false if the actor's task ends before `serve` has stopped the actor. `after_start` runs `serve`, and
-    // meanwhile clears any problem that was reported about the start.
-    let serve = async {
+    // This future yields false if the actor's task ends before `serve` has stopped the actor. `after_start` runs
+    // `serve`, and meanwhile clears any problem that was reported about the start.
+    let serve_until_end = async {
         tokio::select! {
             _ = &mut task => false,
             () = member.after_start(instance.serve(batches)) => task.await.is_ok(),
         }
     };
     let has_stopped_as_ordered = tokio::select! {
-        has_stopped_as_ordered = serve => has_stopped_as_ordered,
+        has_stopped_as_ordered = serve_until_end => has_stopped_as_ordered,
         never = watchdog => match never {},
     };
 
@@ -198,8 +200,8 @@ impl<M: Message> SingletonInstance<M> {
             self.member.watch_handlers(self.await_empty_mailbox()).await;
             // Ask for the next batch, unless the actor has begun to stop on its own.
             if self.actor.get_status() < ActorStatus::Draining {
+                // Size the next batch so that it takes about `BATCH_TIME` at the speed of this one.
                 let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
-                // Sizes the next batch so that it takes about `BATCH_TIME` at the speed of this one.
                 self.member.tell(HostInput::Capacity((messages.len() as f64 * growth) as usize));
                 // `stamp` identifies the batch. Only durable actors report `turns`, because the cluster stores their
                 // state.
@@ -232,6 +234,7 @@ impl<M: Message> SingletonInstance<M> {
     /// Decodes a message from the log, and puts it into the actor's ractor mailbox. For a call, a tokio task then gives
     /// the host the reply, or the reason why there is none.
     fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call, .. }: &ActorMessage) {
+        // `envelope::open` decodes the message and, for a call, puts `port` into it. The actor replies to that port.
         let (port, reply) = oneshot::channel::<Vec<u8>>();
         let passed = envelope::open(body, self.member.version, is_call.then(|| port.into()))
             .map(|message| drop(self.actor.cast(message)));

@@ -79,9 +79,11 @@ impl Jobs {
         self.redefine(id, Job { priority_cursor, ..Job::clone(&self.records[&id]) });
     }
 
+    /// Checks the changes, and stores the job's new settings. It changes no member.
     fn configure(&mut self, id: JobId, changes: &[JobSetting], allowance: Allowance<'_>) -> Result<(), Refused> {
         let old = &self.records[&id];
-        // A hook may read only the tasks under `hook_prefix`. The prefix changes only when a hook is set.
+        // The job's hook, `on_failure`, is a task that is submitted after a failure. It may read only the tasks whose
+        // types begin with `hook_prefix`. The allowance returns a new prefix only if these changes set a hook.
         let hook_prefix = allowance.hook_prefix(&old.name, changes).or_else(|| old.hook_prefix.clone());
         let mut job = Job { settings: old.settings.clone().with(changes)?, hook_prefix, ..Job::clone(old) };
         if changes.contains(&JobSetting::NoDependencies) {
@@ -91,6 +93,7 @@ impl Jobs {
         // Only a new hook is checked against the quota, because a full cluster must still let a user slow a job down.
         if job.settings.on_failure != old.settings.on_failure {
             self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
+            // A failure of the previous hook is not reported any more.
             self.edit(id, |status| status.failed_hook = None);
         }
         self.redefine(id, job);
@@ -113,6 +116,7 @@ impl JobSettings {
             }
         }
         self.on_failure.iter().try_for_each(|hook| hook.check())?;
+        // `None` sorts before every `Some`, so an unset `keep` is valid.
         let is_valid = self.max_running != Some(0) && self.max_failures != Some(0) && self.keep <= Some(MAX_KEEP);
         require(is_valid, RefusalCode::JOB_SETTING, 0).map(|()| self)
     }

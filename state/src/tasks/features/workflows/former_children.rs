@@ -92,6 +92,8 @@ impl Tasks {
         if self.stage(child) == Some(TaskStage::Done) || self.has_restarted(child) {
             return true;
         }
+        // Search all steps, and the children of each. *Lasting* work is finished work, or a received signal, that
+        // nothing undoes.
         self.workflows.steps_after(child, "").map(|stored| &stored.record).any(|step| {
             self.workflows.has_lasting_work(child, step)
                 || self.children_to_continue(child, step).is_some_and(|(job, _)| {
@@ -108,6 +110,7 @@ impl Tasks {
             step.children.as_ref().and_then(|it| self.jobs.counts(it.job)).map_or(0, |counts| counts.total());
         let new_children = (part.first..=u64::MAX).zip(&part.tasks).filter(|(number, _)| *number > added_count);
         let former = new_children.filter_map(|(number, task)| self.former_child(job, number, &task.definition.spec));
+        // A new child takes over the result if there is one, and otherwise the steps.
         former
             .map(|former_task| {
                 self.result_of(former_task).map_or_else(|| self.workflows.bytes_of(former_task), |it| it.len())
@@ -145,9 +148,9 @@ impl Tasks {
         // The former child has no result. Its steps pass to the id that the new task is about to get.
         let new_id = self.records.last_id().next();
         let inherited = self.inherit_steps(former_task, new_id, options);
-        // The idempotency keys of the steps come from `resumes` and `key_round` in the replay of a task without a
-        // parent, but from `child_key` in a child. So the first two options are cleared. The new child keeps the former
-        // child's key, unless work under that key was undone.
+        // `inherit_steps` returns the options for an ordinary replay, whose steps derive their idempotency keys from
+        // `resumes` and `key_round`. The steps of a child derive them from `child_key` instead, so the first two are
+        // cleared. The new child keeps the former child's key, unless work under that key was undone.
         let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| inherited.child_key.clone());
         let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
@@ -220,7 +223,8 @@ impl Tasks {
     fn was_interrupted(&self, task: TaskId) -> bool {
         let record = self.records[&task].record();
         // The last attempt of a failed task has ended with its own error, so it does not count.
-        record.attempts > u32::from(record.state().stage() == TaskStage::Failed)
+        let uninterrupted_attempts = u32::from(record.state().stage() == TaskStage::Failed);
+        record.attempts > uninterrupted_attempts
     }
 
     fn has_restarted(&self, task: TaskId) -> bool {

@@ -48,6 +48,7 @@ class Plan:
     slots: int
     #: The number of attempts after which a child retires.
     max_tasks: int | None = None
+    #: The use of memory above which a child retires.
     max_memory: int | None = None
     #: Time in seconds for which the end of a process with a stopped function waits for its other functions.
     stop_wait: float = 0.0
@@ -67,6 +68,7 @@ class Plan:
 class State:
     """The state of a child."""
 
+    # Its purpose and its attempts.
     #: True if it runs only suspects (see :mod:`.suspects`), and ends with them.
     is_quarantine: bool
     #: Its additional variables. It runs only attempts that have the same.
@@ -82,10 +84,13 @@ class State:
     lease: Lease | None = None
     #: The number of attempts that it has got.
     given: int = 0
+
+    # Its life, from its start to its end.
     #: The time at which its start began.
     since: float = field(default_factory=now)
     #: True if the worker has said that its start takes long.
     is_slow: bool = False
+    #: True once it has started, and can run tasks.
     is_ready: bool = False
     #: True if it gets no more attempts.
     is_retiring: bool = False
@@ -135,6 +140,7 @@ class Processes:
     """Keeps the children of a plan. The caller holds the lock of the pool.
 
     This class sets the event ``timers`` when it has a new deadline, so that the caller runs :meth:`tick` in time.
+    ``listener`` is passed on to each child, which reports to it.
     """
 
     def __init__(self, plan: Plan, listener: Listener, timers: threading.Event) -> None:
@@ -147,6 +153,7 @@ class Processes:
         self._plan = plan
         self._listener = listener
         self._timers = timers
+        #: The earliest time at which ``replenish`` starts a child. A failed start postpones it.
         self._next_launch = 0.0
         #: The last time at which all children were needed.
         self._needed_at = now()
@@ -162,7 +169,7 @@ class Processes:
         return sum([bool(state.holders) for state in self.states.values()])
 
     def grow(self, *, is_needed: bool) -> bool:
-        """Allow one more process, and start it. Returns false if there are too many already.
+        """Raise ``limit`` by one, and start a process if one is missing. Returns false if it is at its maximum.
 
         ``is_needed`` says that an awaited task lacks only this process. Some growth is reserved for that case, so
         parents that wait for other workers cannot use it up.
@@ -216,7 +223,7 @@ class Processes:
         if len(usable) <= self._plan.children:
             self._needed_at = now()
 
-        # Held children count as missing only if no other child has a free slot.
+        # A held child is replaced only if no other child has a free slot, and only within the limit.
         has_free_slot = any(map(self.room, usable))
         missing = self._plan.children - len(present if has_free_slot else usable)
         allowed = self.limit - self.held() - len(usable)
