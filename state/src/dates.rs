@@ -1,10 +1,12 @@
-//! Passes the wall-clock date, which the leader reports in each log entry, to the parts of the state that depend on it:
-//! the start dates and deadlines of tasks, the expiry of tokens, and schedules. The "dates" of a schedule are its
-//! ticks.
+//! The wall clock in the replicated state. A *date* is a wall-clock time, to the millisecond.
 //!
-//! The state has no clock of its own. `observe_date` enters each reported date into the `calendar`, which converts
-//! cluster time to dates. For schedules, the master asks `due_dates` which ticks are due by its clock, proposes them,
-//! and `tick` applies that command.
+//! Suppose that a task must start at noon. The state cannot read a clock, because all replicas must decide alike. So
+//! the leader reports its date in the log entries. `observe_date` enters that date into the `calendar`, which converts
+//! cluster time to dates, and passes it to the tasks and the tokens that depend on it.
+//!
+//! The rest of the file drives the schedules, whose scheduled times (*ticks*) are dates, too. The master asks
+//! `due_dates` which ticks are due by its clock, and proposes them in a command. `tick` applies that command. The
+//! parameter `cron` is the function that evaluates cron expressions, which this crate cannot do itself.
 
 use std::sync::Arc;
 
@@ -21,8 +23,9 @@ impl State {
         self.now().date
     }
 
-    /// Answers [`Query::Tokens`](super::Query::Tokens) as of `date`, if that is later than the state's own date. The
-    /// caller knows that `date` has passed.
+    /// Answers [`Query::Tokens`](super::Query::Tokens) as of `date`, if that is later than the state's own date. Just
+    /// after an outage, the state's date may be so old that an expired token would seem valid, so the caller passes the
+    /// date of its own clock.
     #[must_use]
     pub fn tokens_at(&self, with: Option<&TokenHash>, date: UnixTime) -> Answer {
         let now = self.now();
@@ -73,14 +76,16 @@ impl State {
     /// Handles the due ticks of schedules: each one submits its task, is skipped, or waits. Returns the number of
     /// schedules that could not continue.
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
-        // Check the last run of each due schedule first, because its tick may depend on that run.
+        // A tick may depend on the schedule's last *run*, the task that it has submitted last. So check that run first.
         self.review_due_runs(due, changes);
 
-        // The new tasks must fit into the cluster's quota (`room`), the part of it that tasks may take (`share`), and
-        // the quotas of their prefixes (`ceilings`).
+        // The new tasks must fit into three limits: the free bytes of the cluster's quota (`room`), the part of that
+        // quota that tasks may take (`share`), and what all other data leaves of each prefix's quota (`ceilings`).
         let room = self.quota.left(self.bytes());
-        let others = self.usage_beside(&self.tasks);
-        let (share, ceilings) = (self.share_of_tasks(), others.ceilings());
+        let other_data = self.usage_beside(&self.tasks);
+        let (share, ceilings) = (self.share_of_tasks(), other_data.ceilings());
+
+        // The schedules decide about each tick, and submit their tasks through `submitter`.
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let submitter =
             &mut TickSubmitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };

@@ -16,10 +16,10 @@
 //! names a file with 90 tasks, while the disk has the file with 100 until `rewrite` runs. So a parameter `file` usually
 //! just selects a bundle: `on_disk(file)` returns this node's copy, and `listed(file)` returns the catalog's name.
 //!
-//! Only the catalog says which tasks a copy must have. A file with fewer tasks is not always the newer one: a cluster
-//! that was restored from a backup may get a file of the old cluster, which has removed tasks since the backup. So a
-//! task that the catalog lists and a copy lacks is unreadable, like a damaged one. If the catalog is merely behind, for
-//! example while the node applies its log again, the copy is intact again once the catalog has caught up.
+//! Only the catalog says which tasks a copy must have, so a task that the catalog lists and a copy lacks is unreadable,
+//! like a damaged one. This happens in two cases. A cluster that was restored from a backup may get a file from which
+//! the old cluster has removed tasks since. Or the catalog is merely behind, for example while the node applies its log
+//! again, and the copy counts as intact again once the catalog has caught up.
 //!
 //! # Invariants
 //!
@@ -45,10 +45,10 @@ pub(super) struct LocalCopies<S> {
     pub(super) demand: DiskDemand,
     /// The latest catalog. It is empty until the first one arrives.
     pub(super) catalog: Catalog,
-    /// True once `list` has found the files on the disk, or if there is no disk. This does not concern the catalog.
-    is_listed: bool,
+    /// True once `list` has found the files on the disk, or if there is no disk.
+    has_scanned_disk: bool,
     /// The files on the disk, by the numbers of their bundles.
-    stored: BTreeMap<u64, FileCopy>,
+    disk_files: BTreeMap<u64, FileCopy>,
     /// Files on the disk that are replaced or not needed any more, until `collect_garbage` deletes them.
     garbage: Vec<FileName>,
     /// The last files that were fetched for a read, and could not be written.
@@ -69,28 +69,29 @@ pub(super) struct FileCopy {
 
 impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn new(disk: Option<S>) -> Self {
-        let (stored, garbage, borrowed, salvaged, table, demand, catalog) = Default::default();
-        Self { is_listed: disk.is_none(), disk, demand, catalog, stored, garbage, borrowed, salvaged, table }
+        let (disk_files, garbage, borrowed, salvaged, table, demand, catalog) = Default::default();
+        Self { has_scanned_disk: disk.is_none(), disk, demand, catalog, disk_files, garbage, borrowed, salvaged, table }
     }
 
     /// Finds the files on the disk, unless that was done before.
     pub(super) fn list(&mut self) -> Result<(), String> {
-        let Some(disk) = self.disk.as_mut().filter(|_| !self.is_listed) else { return Ok(()) };
+        let Some(disk) = self.disk.as_mut().filter(|_| !self.has_scanned_disk) else { return Ok(()) };
         let mut found = disk.list()?;
         // A bundle may have several files, for example after a crash in the middle of a rewrite. The one with the most
         // tasks becomes its copy, and `rescan` returns the others.
         found.order_by_key(|name| name.tasks);
-        self.stored.extend(found.into_iter().map(|name| (name.bundle, FileCopy { name, unreadable: 0 })));
-        self.is_listed = true;
+        self.disk_files.extend(found.into_iter().map(|name| (name.bundle, FileCopy { name, unreadable: 0 })));
+        self.has_scanned_disk = true;
         Ok(())
     }
 
+    /// Returns true once `list` has found the files on the disk. Unlike `listed`, this does not concern the catalog.
     pub(super) fn is_listed(&self) -> bool {
-        self.is_listed
+        self.has_scanned_disk
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.stored.is_empty() && self.garbage.is_empty()
+        self.disk_files.is_empty() && self.garbage.is_empty()
     }
 
     /// Returns true if the disk has a file of this bundle, and no damage to it is known.
@@ -104,7 +105,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// `has_bundle_of` compares the bundle's hash as well as its number, because a restored cluster may use the number
     /// for another bundle.
     pub(super) fn on_disk(&self, file: FileName) -> Option<FileCopy> {
-        let copy = *self.stored.get(&file.bundle).filter(|copy| copy.name.has_bundle_of(file))?;
+        let copy = *self.disk_files.get(&file.bundle).filter(|copy| copy.name.has_bundle_of(file))?;
         let absent = self.listed(file).map_or(0, |listed| listed.tasks.saturating_sub(copy.name.tasks));
         Some(FileCopy { unreadable: copy.unreadable.max(absent), ..copy })
     }
@@ -116,7 +117,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
 
     /// Returns the files on the disk from this bundle on.
     pub(super) fn files_from(&self, bundle: u64) -> impl Iterator<Item = FileName> {
-        self.stored.range(bundle..).map(|(_, copy)| copy.name)
+        self.disk_files.range(bundle..).map(|(_, copy)| copy.name)
     }
 
     /// Lists the disk again, and notes the files that have vanished. Returns the further files of the catalog's
@@ -124,7 +125,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn rescan(&mut self) -> Result<Vec<FileName>, String> {
         let mut names = self.disk.as_mut().map_or(Ok(Vec::new()), ArchiveDisk::list)?;
         names.order_by_key(|name| name.bundle);
-        for copy in self.stored.values_mut() {
+        for copy in self.disk_files.values_mut() {
             let first = names.partition_point(|name| name.bundle < copy.name.bundle);
             let mut of_bundle = names[first..].iter().take_while(|name| name.bundle == copy.name.bundle);
             let still_exists = of_bundle.any(|name| *name == copy.name);
@@ -134,9 +135,10 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             }
         }
 
-        // Keep only the files that are not known yet, as a bundle's copy or as garbage. Those that the catalog has made
-        // obsolete become garbage, and those whose bundles it lists are returned.
+        // Keep only the files that are not known yet, as a bundle's copy or as garbage.
         names.retain(|name| self.on_disk(*name).is_none_or(|copy| copy.name != *name) && !self.garbage.contains(name));
+        // A file whose bundle the catalog has removed becomes garbage. A file of a current bundle is returned. Any
+        // other file is left alone.
         self.garbage.extend(names.iter().filter(|name| is_needless(&self.catalog, **name)));
         names.retain(|name| self.listed(*name).is_some());
         Ok(names)
@@ -144,7 +146,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
 
     /// Returns the number of files on the disk.
     pub(super) fn len(&self) -> usize {
-        self.stored.len()
+        self.disk_files.len()
     }
 
     /// Reads a file that [`Self::rescan`] has found.
@@ -186,7 +188,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// Writes the file of a bundle. A new one must fit into the budget.
     pub(super) fn write(&mut self, copy: FileCopy, content: &[u8]) -> Result<(), String> {
         self.list()?;
-        let is_replacement = self.stored.contains_key(&copy.name.bundle);
+        let is_replacement = self.disk_files.contains_key(&copy.name.bundle);
         let disk = self.disk.as_mut().ok_or("this node has no data directory")?;
         if !is_replacement {
             check_budget(disk.space(self.demand), content.len() as u64)?;
@@ -215,10 +217,12 @@ impl<S: ArchiveDisk> LocalCopies<S> {
                 Ok(own) => {
                     let (before, own) = self.fit_to_catalog(own_name, own);
                     (copy, contents) = self.fit_to_catalog(name, own.filled(contents));
+                    // The merge has gained nothing. But a copy that is only in memory is still worth writing.
                     if copy.unreadable >= before.unreadable && !self.is_borrowed(name) {
                         return None;
                     }
                 }
+                // Nothing of this node's copy is readable, so the fetched file is taken as it is.
                 Err(ReadError::Missing | ReadError::Damaged) => {}
                 Err(ReadError::Failed(_)) => return None,
             }
@@ -231,7 +235,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn check(&mut self, file: FileName) -> Result<u64, String> {
         let known = self.on_disk(file);
         let name = known.map_or(file, |copy| copy.name);
-        if self.disk.is_none() || !self.is_listed {
+        if self.disk.is_none() || !self.has_scanned_disk {
             return Ok(0);
         }
         let (unreadable, bytes) = match self.contents_on_disk(name).map(|contents| self.fit_to_catalog(name, contents))
@@ -251,14 +255,14 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn remove_needless(&mut self, catalog: Option<&Catalog>) -> Result<(), String> {
         let must_go = |name: FileName| catalog.is_none_or(|catalog| is_needless(catalog, name));
         self.borrowed.retain(|(copy, _)| !must_go(copy.name));
-        let needless = self.stored.extract_if(.., |_, copy| must_go(copy.name));
+        let needless = self.disk_files.extract_if(.., |_, copy| must_go(copy.name));
         self.garbage.extend(needless.map(|(_, copy)| copy.name));
         self.collect_garbage()
     }
 
     /// Removes the files of these bundles.
     pub(super) fn remove_bundles(&mut self, bundles: impl IntoIterator<Item = u64>) -> Result<(), String> {
-        self.garbage.extend(bundles.into_iter().filter_map(|bundle| Some(self.stored.remove(&bundle)?.name)));
+        self.garbage.extend(bundles.into_iter().filter_map(|bundle| Some(self.disk_files.remove(&bundle)?.name)));
         self.collect_garbage()
     }
 
@@ -279,7 +283,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             // No task of this file is readable, so nothing can be rewritten. The file is deleted, because it may still
             // contain data of the removed tasks.
             Err(ReadError::Missing | ReadError::Damaged) => {
-                self.stored.remove(&file.bundle);
+                self.disk_files.remove(&file.bundle);
                 self.garbage.push(old.name);
                 return self.collect_garbage();
             }
@@ -387,7 +391,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// Records the copy that the disk has of a bundle. An earlier file of that bundle with another name becomes
     /// garbage.
     fn note(&mut self, copy: FileCopy) {
-        let replaced = self.stored.insert(copy.name.bundle, copy);
+        let replaced = self.disk_files.insert(copy.name.bundle, copy);
         self.garbage.retain(|old| *old != copy.name);
         self.garbage.extend(replaced.map(|old| old.name).filter(|old| *old != copy.name));
         // Two copies with the same name have different layouts if one of them lacks a damaged task.
@@ -397,7 +401,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// Marks the copy on the disk as damaged if a read has found it damaged or missing.
     fn note_error(&mut self, file: FileName, error: &ReadError) {
         if let (Some(copy), ReadError::Missing | ReadError::Damaged) = (self.on_disk(file), error) {
-            self.stored.insert(file.bundle, FileCopy { unreadable: copy.unreadable.max(1), ..copy });
+            self.disk_files.insert(file.bundle, FileCopy { unreadable: copy.unreadable.max(1), ..copy });
         }
     }
 

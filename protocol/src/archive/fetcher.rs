@@ -4,8 +4,13 @@
 //! Suppose that this node's copy of a file is damaged. The fetcher asks one node after another until it has an intact
 //! copy. If it gets none, it records the failure, and the archiver tries again later.
 //!
-//! A node that has stopped being a voter offers its files to this node, in case it has the only intact copy. Such a
-//! *former voter* is asked last, and the fetcher remembers when that copy has nothing more to give.
+//! `start` lists the nodes, and `ask` requests one part from the current node. `on_part` collects the parts. If the
+//! node lacks the file (`on_lack`) or does not respond (`tick`), `ask_next` turns to the next one. A fetch ends either
+//! in `finish`, or in `record_failure` when no node is left.
+//!
+//! A node that has stopped being a voter keeps offering its files to this node, in case it has the only intact copy.
+//! Such a *former voter* is asked last. If the file is still damaged after it has responded, its copy is *exhausted*:
+//! it has nothing that this node lacks. The archiver then tells it that the file is not needed.
 //!
 //! # Invariants
 //!
@@ -37,9 +42,10 @@ struct FileFetch {
     file: FileName,
     /// The nodes that remain to be asked, each with true if it is a voter. The last one is being asked now.
     nodes: Vec<(NodeId, bool)>,
+    /// The parts that the current node has sent so far.
     assembly: Assembly,
     deadline: Nanos,
-    /// False if a node that may have the only copy has not answered.
+    /// False once a voter has not responded. It may have an intact copy, so the file must not count as lost.
     is_conclusive: bool,
     /// The former voter that has offered its copy. It is reset if that copy cannot be fetched or written, so that the
     /// copy does not count as exhausted (see `FetchFailure::exhausted`).
@@ -135,8 +141,10 @@ impl Fetcher {
     pub(super) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = self.running.as_mut().filter(|fetch| now >= fetch.deadline) else { return };
         if let Some(&(node, is_voter)) = fetch.nodes.last() {
+            // Silence proves neither that the file is lost, nor that an offered copy is exhausted.
             fetch.is_conclusive &= !is_voter;
             fetch.offered_by.take_if(|former| *former == node);
+            // Move the node to the front of the silent ones.
             self.silent.retain(|other| *other != node);
             self.silent.insert(0, node);
             self.silent.truncate(SILENT_MAX);
@@ -155,6 +163,7 @@ impl Fetcher {
     ) -> Option<Bytes> {
         let fetch = self.answered_by(from, part.name).filter(|fetch| part.offset == fetch.assembly.offset())?;
         match fetch.assembly.add(part) {
+            // More parts follow.
             Ok(None) => self.ask(now, effects),
             Ok(Some(content)) => return Some(content),
             Err(_) => self.ask_next(now, effects),
@@ -192,6 +201,12 @@ impl Fetcher {
             fetch.deadline = now + TIMEOUT;
             return effects.send(node, Message::Want { file: fetch.file, offset: fetch.assembly.offset() });
         }
+        self.record_failure(now);
+    }
+
+    /// Ends the running fetch without an intact copy, and sets the time for the next one.
+    fn record_failure(&mut self, now: Nanos) {
+        let Some(fetch) = &self.running else { return };
         let earlier = self.failures.get(&fetch.file.bundle);
         let lost_since = earlier.and_then(|it| it.lost_since).or(fetch.is_conclusive.then_some(now));
         let exhausted = fetch.offered_by.or(earlier.and_then(|it| it.exhausted));

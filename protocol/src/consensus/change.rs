@@ -107,8 +107,8 @@ pub struct FollowerStatus {
 }
 
 impl Consensus {
-    /// Begins a configuration change, if this node leads the epoch in which it was proposed and all conditions of C2
-    /// hold.
+    /// Begins a configuration change, if this node leads the epoch in which it was proposed and the checks in
+    /// `may_change` pass. The proposer recognises the response by its number `context`.
     pub(super) fn on_propose_conf(
         &mut self,
         context: u64,
@@ -126,13 +126,14 @@ impl Consensus {
         }
     }
 
-    /// Checks the conditions for a change and returns its joint configuration (C2).
+    /// Checks the conditions for a change and returns its joint configuration (C2). The error, a `Drop`, is the reason
+    /// why the proposal is dropped.
     fn may_change(&self, epoch: Epoch, target: &TargetConfig) -> Result<ConfState, Drop> {
         if let Some(why) = self.refuses_proposals(epoch) {
             return Err(why);
         }
 
-        // No earlier change may be in progress.
+        // No earlier change may be in progress. A new leader knows that only once it has committed an entry itself.
         let has_committed_own_entry = self.commit.index >= self.noop || is_on(Bug::ChangesTooEarly);
         let (since, conf) = self.confs.last().expect("a leader has a configuration");
         if *since > self.commit.index || !has_committed_own_entry {
@@ -169,6 +170,8 @@ impl Consensus {
         if shrinks_below_safe && !new_conf.voters.iter().all(|node| is_healthy(*node)) && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
         }
+
+        // This is only for a deliberate bug, which skips the joint configuration.
         #[cfg(feature = "mutants")]
         let joint = self.unjoined(joint);
         Ok(joint)
@@ -178,6 +181,7 @@ impl Consensus {
     #[must_use]
     pub fn may_begin_change(&self) -> bool {
         let is_settled = |(since, conf): &(Index, ConfState)| *since <= self.commit.index && !is_joint(conf);
+        // A leader is *at work* once it has applied its first entry, unless it is transferring the leadership.
         self.is_at_work() && self.commit.index >= self.noop && self.confs.last().is_some_and(is_settled)
     }
 
@@ -234,10 +238,12 @@ impl Consensus {
             self.write(Payload::Config(next), effects);
             return self.send_all(effects);
         }
-        // The rest is done once for each configuration. A leader that may not campaign is not a voter in it.
+
+        // The rest is done once for each configuration. `told_leavers` is the index of the last one that has had it.
         if *since > self.told_leavers {
             self.told_leavers = *since;
             self.tell_leavers(effects);
+            // A leader that is no voter any more tells the followers of the commit, and steps down.
             if !self.may_campaign() {
                 self.heartbeat_all(effects);
                 self.follow(self.hard.epoch, None, effects);
@@ -277,6 +283,7 @@ impl Consensus {
     fn say_not_member(&self, to: NodeId, effects: &mut Vec<Effect>) {
         let config = self.confs.last().expect("a leader has a configuration").0;
         let message = Message::NotMember { epoch: self.hard.epoch, config };
+        // The message reveals this node's epoch, so it is sent only after that epoch is durable.
         effects.push(Effect::Send { to, message, after: self.hard_pending() });
     }
 

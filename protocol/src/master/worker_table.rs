@@ -157,8 +157,9 @@ impl WorkerTable {
         }
     }
 
-    /// Counts earmarked resources as spare from here on. The master calls this once a task has a time limit, because
-    /// such a task may borrow them while the earmark still waits for the rest of its resources.
+    /// Counts earmarked resources as spare from here on, so that a search also finds the workers that have them. The
+    /// master calls this once a task has a time limit. For example, while an earmark has six of its eight GPUs and
+    /// waits for the other two, a task that is certain to end soon may borrow the six.
     pub(super) fn index_earmarked(&mut self) {
         if !std::mem::replace(&mut self.earmarks.are_spare, true) {
             self.changed.extend(self.workers.keys());
@@ -308,8 +309,8 @@ impl WorkerTable {
     /// Updates a worker's earmarks, its entry in `offers`, and its membership in `collected`. A worker is listed only
     /// if it is *present* (reachable, with a live session), has capacity and is not drained.
     fn index_offer(&mut self, node: NodeId) {
-        let mut has_collected = false;
-        // The `ledger` lists the worker's attempts. If some have ended, the earmarks collect their resources.
+        // First let the worker's earmarks collect the resources that have become free. The two arguments are views of
+        // what the worker offers and of what its attempts, which the `ledger` lists, still hold.
         if self.earmarks.has(node)
             && let Some(WorkerState { session: Some(session), ledger, .. }) = self.workers.get(&node)
         {
@@ -320,15 +321,18 @@ impl WorkerTable {
             );
         }
 
+        // Then compute the worker's entry in `offers`. `None` removes the worker from that index.
+        let mut has_collected = false;
         let listed = self.workers.get(&node).and_then(|worker| {
             let (offer, location) = (&worker.present(self.now)?.offer, worker.location(node));
             if offer.capacity() == 0 || self.is_drained(node, worker) {
                 return None;
             }
-            // A worker limits its attempts at each nesting depth of child tasks. `closed` has the depths that are full.
-            let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
+            // A worker limits its attempts at each nesting depth of child tasks.
+            let full_depths = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
             // The *load rank* orders the workers that can take a task. A full worker is listed without one.
-            let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
+            let is_at_master = location == self.own;
+            let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, full_depths, is_at_master);
             let mut listing = OfferEntry { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
 
             // Spare and collected resources matter only at a worker that can take a task.

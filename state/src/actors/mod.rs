@@ -18,8 +18,9 @@
 //! This file has the entry point, `change_actors`, which passes each action to its handler. `send` implements stage 1,
 //! and the functions after it check the quota. Stage 3 is `judge_report`, in a submodule.
 //!
-//! A message in a mailbox is a `Letter`, and its idempotency key is called `once`. A *dead letter* is a failed message
-//! that is kept for a retry. The functions named `room` return the bytes that may still be added.
+//! The hosts of an actor type (its `kind`) divide its actors among them as a set of shards, so the type is identified
+//! by a `SetId`. A message in a mailbox is a `Letter`, and its idempotency key is called `once`. A *dead letter* is a
+//! failed message that is kept for a retry. The functions named `room` return the bytes that may still be added.
 //!
 //! # Invariants
 //!
@@ -99,9 +100,9 @@ impl State {
             ActorAction::SendEach { messages, received } => {
                 check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
-                // Each message has its own result. A refusal for lack of space names the default quota, and `named_in`
-                // corrects that, as `State::refusal` does for a whole operation. The answer is stored in the state, so
-                // it must keep naming the default quota before cluster version 11.
+                // Each message has its own result. A refusal for lack of space quotes the default quota in its text,
+                // and `named_in` puts the configured quota there. The answer is stored in the state, and must be equal
+                // on older replicas. So before cluster version 11, it keeps quoting the default.
                 let quota = if self.version >= Version::V11 { self.quota } else { Quota::default() };
                 let sent = messages.iter().map(|(key, it)| {
                     self.send(&actor(key), std::slice::from_ref(it), changes).map_err(|why| quota.named_in(why))
@@ -193,7 +194,7 @@ impl State {
         (self.quota.0 + self.quota.0 / 8).saturating_sub(self.charged_bytes())
     }
 
-    /// Returns the part of that space that the hosts of one kind may use.
+    /// Returns the part of that space that the hosts of one kind may use, given the quota of the kind's prefix.
     pub(super) fn room_for_hosts(&self, kind: &SetId) -> NameRoom {
         self.room_for_name(&kind.name, Growth::Accepted, self.room_for_all_hosts())
     }
@@ -202,6 +203,8 @@ impl State {
 impl Actors {
     /// Adopts the rules of a cluster version.
     pub(super) fn begin_version(&mut self, version: Version) {
+        // These flags switch on the stored notes about messages (see `notes`), the check that an idempotency key is
+        // used with only one method, and the freeing of keys in `keeps_key`.
         self.has_notes = version >= Version::V8;
         self.has_methods = version >= Version::V9;
         self.frees_keys = version >= Version::V9;
@@ -223,11 +226,11 @@ impl Actors {
     /// The key of a transient failure is freed instead, so that the caller can try again. There are two exceptions: a
     /// failed singleton may have had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
-        let may_repeat = self.frees_keys
+        let is_key_freed = self.frees_keys
             && matches!(content, LetterContent::Done(Err(failure)) if failure.is_transient())
             && actor.kind.purpose == SetPurpose::Actors
             && !self.dead.contains_key(&(actor.kind.clone(), id));
-        once.is_some() && !may_repeat
+        once.is_some() && !is_key_freed
     }
 
     /// Deletes an actor's state and timers, cancels its waits for task results and replies, and fails all messages in

@@ -8,8 +8,8 @@
 //!
 //! The tree shares its keys with the ordinary key-value API, whose reads and watches are called *plain*. So a key has
 //! two parts: the `Value`, which both APIs use, and the `Attributes` of the tree, such as its versions and its access
-//! list. A key is *readable* if plain reads may see it. The *life* of a key is the condition for its automatic removal,
-//! such as the end of its session.
+//! list. A write prepares both parts, passes them through the checks in `with_life` and `with_bytes`, and then calls
+//! `store`, which also tells the watches. `Keys::set` stores a key without telling them.
 //!
 //! # Invariants
 //!
@@ -44,18 +44,18 @@ struct TransactionDraft<'a, 'b> {
 }
 
 impl Keys {
-    /// Executes all steps, or changes nothing.
+    /// Executes all steps, or changes nothing. `command` is the context of the command that is being applied.
     pub(crate) fn transact_tree(
         &mut self,
         steps: &[TreeStep],
         caller: &Caller,
         (context, limits): (&WriteContext<'_>, TreeLimits),
-        step: &mut Step<'_>,
+        command: &mut Step<'_>,
     ) -> TreeResult {
         // The copy for a rollback. `is_on(Bug::…)` is a deliberate bug that only tests switch on.
         let before = (steps.len() > 1 && !is_on(Bug::KeepsHalfATransaction)).then(|| self.clone());
         // `upcoming` returns the next revision without taking it. `grant` takes it below.
-        let (revision, mut changes) = (step.upcoming(), Vec::new());
+        let (revision, mut changes) = (command.upcoming(), Vec::new());
         let writing = PathWrite { revision, time: context.time, changes: &mut changes };
         let mut draft = TransactionDraft { keys: self, caller, context, limits, writing };
         let perform =
@@ -75,9 +75,9 @@ impl Keys {
         }
         // A transaction that only checks versions takes no revision.
         if steps.iter().any(|step| !matches!(step, TreeStep::Check { .. })) {
-            step.grant();
+            command.grant();
         }
-        step.changes.append(&mut changes);
+        command.changes.append(&mut changes);
         TreeResult::Done(results)
     }
 
@@ -108,6 +108,8 @@ impl Keys {
     /// the keys from before the transaction.
     fn keep_last_changes(&self, changes: &mut Vec<ClusterChange>) {
         let mut seen = BTreeSet::new();
+        // Go through the changes backwards, so that the first one seen of a key is its last one. A deletion is kept
+        // only if plain reads could see the key before (`readable`).
         changes.reverse();
         changes.retain(|change| {
             let ClusterChange::Key(KeyChange { key, what, .. }) = change else { return true };
@@ -141,7 +143,7 @@ impl TransactionDraft<'_, '_> {
         }
     }
 
-    /// Returns the versions and the life of a path that exists, if the caller has this permission there.
+    /// Returns the metadata of a path that exists, if the caller has this permission there.
     fn find(&self, key: &str, permission: Permissions) -> Result<Stat, TreeFault> {
         require(is_path(key), TreeFault::Invalid)?;
         let stat = self.shallow_stat(key)?;
@@ -149,7 +151,7 @@ impl TransactionDraft<'_, '_> {
         Ok(stat)
     }
 
-    /// Returns the versions and the life of a path. Unlike `Keys::stat`, it does not count the children of a directory,
+    /// Returns the metadata of a path. Unlike `Keys::stat`, it does not count the children of a directory,
     /// because that would visit all of them.
     fn shallow_stat(&self, key: &str) -> Result<Stat, TreeFault> {
         let Some(stored) = self.keys.values.get(key) else {
@@ -166,6 +168,7 @@ impl TransactionDraft<'_, '_> {
         let key = if is_numbered { format!("{key}{:010}", number()) } else { key.to_owned() };
         require(is_path(&key), TreeFault::Invalid)?;
         require(!self.keys.exists(&key), TreeFault::Exists)?;
+        // As in ZooKeeper, a key that ends with its session cannot have children.
         require(!matches!(parent.life, Life::Session(_)), TreeFault::OwnedParent)?;
         Ok(key)
     }
@@ -244,8 +247,8 @@ impl TransactionDraft<'_, '_> {
         self.keys.values.get(key).map_or_else(|| Value::empty(self.writing.revision), |stored| stored.value.clone())
     }
 
-    /// Checks the condition for a key's automatic removal, and stores it: an owning session in the value, and any other
-    /// condition in the attributes.
+    /// Checks and adds the `life` of a key, which is the condition for its automatic removal. An owning session goes
+    /// into the value, and any other condition, such as an idle time, into the attributes.
     fn with_life(
         &self,
         key: &str,
@@ -285,8 +288,9 @@ impl TransactionDraft<'_, '_> {
         self.keys.check_room(key, weight(key, value, Some(attributes)), self.context).map_err(|_| TreeFault::Full)
     }
 
-    /// Makes a parent count its children from now on. A directory becomes an empty key, which clients of the tree do
-    /// not see as a change.
+    /// Gives a parent stored attributes, which record every further change of its children. Until then, its attributes
+    /// are derived from the children for each read. A directory becomes an empty key, which clients of the tree do not
+    /// see as a change.
     fn start_counting_children(&mut self, parent: &str) {
         if self.keys.counts_children(parent) {
             return;

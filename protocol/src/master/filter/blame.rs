@@ -1,17 +1,23 @@
-//! The filter rule for blame: a task avoids the places at which it or similar tasks (its *work*) have failed.
+//! The scheduler's rule that keeps a task away from workers and GPUs at which it, or tasks like it, have failed.
 //!
 //! Suppose that a task fails on worker A, whose disk is full. A is then idle, so it would get the retry, too. This rule
 //! sends the retry to worker B instead. If several similar tasks fail on A but succeed on B, A counts as *failing*, and
 //! gets only an occasional *probe*: a single task that shows whether A works again.
 //!
-//! The scheduler builds a `Blame` for each *class*, a set of waiting tasks that it treats alike. Read in this order:
+//! A fault may also concern a single GPU. So the rule judges *places*. For a task without GPUs, each worker is one
+//! place. For a task that is granted specific GPUs, each GPU is a place. The type `Site` is a worker with a set of its
+//! GPUs, and stands both for one place and for all places that an attempt has used.
 //!
-//! 1. `suspicion` rates one *place*, which is a single GPU if the grant names GPUs, and otherwise a whole worker. It
-//!    combines the task's own failures (`class.avoids`) with the failures of its whole work (`faults`). A place is
-//!    *better* than another if its suspicion is less.
-//! 2. `new` finds the suspicion of the best place that exists, whether that place is free or busy.
-//! 3. `bar` compares a place with the best one, and decides if the task must stay away. `Bar` lists the reasons.
-//! 4. `check` is the filter itself. It asks `bar` about each free place of a worker, and picks the best allowed ones.
+//! The scheduler builds a `Blame` for each *class*, a set of waiting tasks that it treats alike. A `Blame` has two
+//! sources: `class.avoids` lists the sites at which the task itself has failed, and `faults` has the failures of all
+//! similar tasks, which together are called its *work*. Read in this order:
+//!
+//! 1. `suspicion` rates one place from these sources. In the example, A has the rating `Tried::Here`, and B has the
+//!    lower, and thus *better*, rating `Tried::Never`.
+//! 2. `new` finds the rating of the best place that exists, whether that place is free or busy. Here, that is B's.
+//! 3. `bar` compares a place with the best one, and returns the reason why the task must stay away, if there is one.
+//!    If A were the only worker, it would be the best place itself, and would get the retry.
+//! 4. `check` is the entry point. It asks `bar` about each free place of a worker, and picks the best allowed ones.
 //!
 //! `end` and `barred_gpus` explain a rejection to the user. Rule numbers refer to `docs/internals/rules.md`.
 
@@ -30,13 +36,12 @@ use crate::waits::{Blocker, Unfit, WaitEnd};
 pub(in crate::master) struct Blame<'a> {
     class: TaskClassRef<'a>,
     cluster: ClusterView<'a>,
-    /// The failures of the class's work, with one `FaultRecord` for each place. A `Site` is a worker with a set of its
-    /// GPUs, and is also the type of a single place.
+    /// The failures of the class's work, with one `FaultRecord` for each place. `None` if the work has none.
     faults: Option<&'a WorkFaults>,
     /// The least suspicion of any worker that could run the task, even if that worker is busy.
     pub(in crate::master) best: Suspicion,
-    /// The least suspicion of a site at which the work runs, with the task there.
-    running: Option<(Suspicion, Option<TaskId>)>,
+    /// The suspicion of the best site at which a similar task is running now, with that task.
+    best_running: Option<(Suspicion, Option<TaskId>)>,
 }
 
 /// The evidence against a place. A smaller value is better: `is_failing` is compared first, and then `tried`.
@@ -83,12 +88,12 @@ impl<'a> Blame<'a> {
             cluster,
             faults: cluster.faults.for_work(class.requirements),
             best: Suspicion::default(),
-            running: None,
+            best_running: None,
         }
     }
 
-    /// Returns the records for a task that has an earmark: one worker *collects* resources for it, by setting them
-    /// aside as they become free. Its worker is thus already chosen, so others are compared only after failures.
+    /// Returns the records for a task that has a reservation (an earmark) at one worker. That worker is known to be
+    /// suitable, so the others are compared only if there are failures.
     pub(super) fn collecting(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Self {
         let blame = Self::unserved(class, candidates.cluster_view());
         if blame.has_no_failures() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
@@ -106,25 +111,30 @@ impl<'a> Blame<'a> {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
-
-        // Find the best site at which the work is running, among the workers that could take this task. A worker that
-        // is unreachable, because it has not sent its hello to a new master yet, counts too. A worker at which waiting
-        // parents hold resources does not, because a parent may be waiting for this very task.
-        let may_serve = |node| {
-            let session = blame.cluster.workers.get(&node).and_then(|worker| worker.session.as_ref());
-            session.is_some_and(|it| it.offer.held_by_parents.is_empty())
-                && matches!(candidates.check_offer(class.requirements, node), Ok(()) | Err(Unfit::UNREACHABLE))
-        };
-        // These sites matter only for a task that has failed before.
-        let running = blame.faults.filter(|_| !class.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
-        let running = running.filter(|(site, _)| may_serve(site.worker)).map(|(site, &task)| {
-            // A site is as suspect as its worst place, and at least as suspect as its worker would be when idle.
-            (site.places().map(|place| blame.suspicion(place)).fold(blame.when_idle(site.worker), Ord::max), task)
-        });
-        Some(Self { best, running: least(running), ..blame })
+        Some(Self { best, best_running: blame.best_running_site(candidates), ..blame })
     }
 
-    /// Returns the best free places of a worker that the task may use: their suspicion, and their GPUs.
+    /// Returns the suspicion of the best site at which a similar task is running, and that task. It matters only for a
+    /// task that has failed before, so the result is `None` for any other task.
+    fn best_running_site(&self, candidates: &Candidates<'a>) -> Option<(Suspicion, Option<TaskId>)> {
+        let faults = self.faults.filter(|_| !self.class.avoids.is_empty())?;
+
+        // Only the workers that could take this task count. A worker that is unreachable, because it has not sent its
+        // hello to a new master yet, counts too. A worker at which waiting parents hold resources does not, because a
+        // parent may be waiting for this very task.
+        let may_serve = |node| {
+            let session = self.cluster.workers.get(&node).and_then(|worker| worker.session.as_ref());
+            session.is_some_and(|it| it.offer.held_by_parents.is_empty())
+                && matches!(candidates.check_offer(self.class.requirements, node), Ok(()) | Err(Unfit::UNREACHABLE))
+        };
+        least(faults.running.iter().filter(|(site, _)| may_serve(site.worker)).map(|(site, &task)| {
+            // A site is as suspect as its worst place, and at least as suspect as its worker would be when idle.
+            (site.places().map(|place| self.suspicion(place)).fold(self.when_idle(site.worker), Ord::max), task)
+        }))
+    }
+
+    /// Returns the best free places of a worker that the task may use: their suspicion, and their GPUs. If there are
+    /// too few, the error says whether the rest is barred or merely in use.
     pub(super) fn check(&self, worker: &Candidate<'_>) -> Result<(Suspicion, GpuSet), Unfit> {
         if self.has_no_failures() && self.class.requirements.resources.gpus == 0 {
             return Ok(Default::default());
@@ -143,7 +153,8 @@ impl<'a> Blame<'a> {
     /// once the attempts there have ended. And if GPUs are free, it must be allowed to use at least one of them.
     pub(in crate::master) fn may_collect(&self, worker: &Candidate<'_>) -> bool {
         let (free, allows) = (self.free_gpus(worker), |place| self.bar(place, worker).is_none());
-        (free == Some(GpuSet::NONE) || places(worker.node, free).any(allows))
+        let are_all_gpus_busy = free == Some(GpuSet::NONE);
+        (are_all_gpus_busy || places(worker.node, free).any(allows))
             && self.choose(worker.node, self.all_gpus(worker.node), allows).is_some()
     }
 
@@ -156,8 +167,10 @@ impl<'a> Blame<'a> {
                 WaitEnd::at(self.next_probe(fault).into_iter().chain([fault.lapses_at()]).min())
             }
             Some(Bar::RunsElsewhere(fault)) => {
-                let other =
-                    self.running.and_then(|(_, task)| Some(Blocker::new(task?, self.class.requirements.kind.clone())));
+                // The task waits until the attempt at the better place has ended.
+                let other = self
+                    .best_running
+                    .and_then(|(_, task)| Some(Blocker::new(task?, self.class.requirements.kind.clone())));
                 WaitEnd::after(other).or_at(self.next_probe(fault))
             }
             Some(Bar::Shared(fault)) => {
@@ -201,9 +214,10 @@ impl<'a> Blame<'a> {
         if suspicion.is_failing && !self.best.is_failing {
             return Some(Bar::Failing(fault));
         }
-        if has_failed_at_worker && self.running.is_some_and(|(there, _)| there < suspicion) {
+        if has_failed_at_worker && self.best_running.is_some_and(|(there, _)| there < suspicion) {
             return Some(Bar::RunsElsewhere(fault));
         }
+        // `avoided_until` is `None` unless several tasks have failed at this place.
         (has_failed_at_worker && self.best < suspicion && self.cluster.now < fault.avoided_until()?)
             .then_some(Bar::Shared(fault))
     }
@@ -217,6 +231,7 @@ impl<'a> Blame<'a> {
     fn suspicion(&self, place: Site) -> Suspicion {
         let (fault, avoids) = (self.fault(place), self.class.avoids);
         let never_failed_at_worker = avoids.iter().all(|site| site.worker != place.worker);
+        // The `^` changes nothing in the product. It inverts the condition only for a deliberate bug.
         let tried = if never_failed_at_worker ^ is_on(Bug::RetriesWhereItFailed) {
             if fault.is_some() && self.class.requirements.is_last_try { Tried::ByOthers } else { Tried::Never }
         } else if place.gpus.is_empty() || avoids.iter().any(|site| site.overlaps(place)) {
@@ -248,7 +263,8 @@ impl<'a> Blame<'a> {
         self.choose(node, self.all_gpus(node), |_| true).unwrap_or_default().0
     }
 
-    /// Returns the GPUs of a worker, if the grant would name some.
+    /// Returns the GPUs of a worker, or `None` if the task is not granted specific GPUs. That is the case if it needs
+    /// none, and before cluster version 9.
     fn all_gpus(&self, node: NodeId) -> Option<GpuSet> {
         self.cluster.gpus_for(node, self.class.requirements).map(|offer| offer.all)
     }

@@ -5,9 +5,11 @@
 //! leader has already removed fetches an image in their place. The received chunks are *staged* on disk, and the
 //! complete image is then *installed*: it replaces the follower's state.
 //!
-//! `local_snapshots` tracks the images that this node saves or receives, and `snapshot_sender` serves the nodes that
-//! fetch from it. `compaction` has the thresholds for a new snapshot. `install` asks consensus to accept a staged
-//! image, and `installed` replaces the state once consensus has done so.
+//! * **Saving:** `save` begins a snapshot once the thresholds in `compaction` are reached, and `on_saved` shortens the
+//!   log when the snapshot is durable.
+//! * **Sending:** `on_image` passes the requests of other nodes to `snapshot_sender`.
+//! * **Receiving:** `on_image` passes the chunks to `local_snapshots`. `install` asks consensus to accept the complete
+//!   image, and `installed` replaces the state once consensus has done so.
 //!
 //! # Invariants
 //!
@@ -77,15 +79,17 @@ impl Replica {
         // another node still fetches.
         let oldest_fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let kept_for_fetchers = oldest_fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
-        // After an erasure, `erasure_cut` lowers the number of kept entries, so that the erased data leaves the log. It
-        // is then told where the log begins, and lifts that limit once the erasure's entry is gone.
-        let trailing =
-            self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + kept_for_fetchers;
+
+        // When an operator has erased tasks, their data must leave the log, too. So `erasure_cut` limits the number of
+        // kept entries, until `note_base` tells it that the log begins after the erasure.
+        let kept_for_followers = self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index));
+        let trailing = kept_for_followers + kept_for_fetchers;
         self.step_consensus(now, consensus::Input::Saved { meta, trailing }, effects);
         self.erasure_cut.note_base(self.consensus.base().index);
     }
 
-    /// Returns how many entries up to this one stay in the log. Long entries reduce the number.
+    /// Returns how many entries up to `last` stay in the log although a snapshot covers them. These are at most
+    /// `compaction.trailing` entries, and at most half of the bytes that trigger a snapshot.
     fn trailing(&self, last: Index) -> u64 {
         let first = Index(last.0.saturating_sub(self.compaction.trailing) + 1);
         let mut bytes = 0;
@@ -134,6 +138,7 @@ impl Replica {
     /// told that the outcome is unknown.
     pub(in crate::replica) fn installed(&mut self, meta: &SnapMeta, effects: &mut Effects) {
         let Some(state) = self.local_snapshots.install(meta) else {
+            // This is a fatal error, after which the replica ignores all inputs.
             self.is_broken = true;
             effects
                 .publish
@@ -149,20 +154,23 @@ impl Replica {
         self.heavy.discard(std::mem::replace(&mut self.state, state));
         self.snapshot_sender.installed();
 
-        // Several parts follow the log entry by entry, and must learn that entries were skipped. In order, these are
-        // the watches of keys, the ZooKeeper gateway's copy of the tree, the task history, the list of the cluster's
-        // events, and the monitor that checks invariants.
+        // Several parts follow the log entry by entry, and must learn that entries were skipped. First the watches of
+        // keys, and the ZooKeeper gateway's copy of the tree.
         self.change_history = ChangeHistory::from(self.state.revision());
         self.note_tree_gap();
+        // The task history.
         self.skip_endings(GapCause::Snapshot);
+        // The list of the cluster's events, which also applies the erasures that it has missed.
         self.event_history.skip_to(meta.last.index.next());
         self.event_history.obey_erasures(&self.state);
+        // The monitor that checks invariants.
         self.monitor.skip_to(self.state.revision(), effects);
         effects.note(format!("installed a snapshot of the state at {}", meta.last));
 
         // `placed` has the clients that wait for entries, by index. Those up to the snapshot's end are removed.
         let later = self.placed.split_off(&meta.last.index.next());
-        for (_, (_, waiters)) in std::mem::replace(&mut self.placed, later) {
+        let skipped = std::mem::replace(&mut self.placed, later);
+        for (_, (_, waiters)) in skipped {
             for Placed { waiter, .. } in waiters {
                 self.respond(waiter, Err(Denied::Unknown), effects);
             }

@@ -1,24 +1,25 @@
 """Marks: white space around the JSON of a task's input, which tells a Python worker how the function was called.
 
 The calls ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. The JSON cannot change, because workers of
-earlier releases and of other languages read it, too. But they ignore white space, so the caller appends ``MARK`` and
-then one character for each value: ``GIVEN`` if it has passed the value, or ``DEFAULT`` for a parameter's default::
+earlier releases and of other languages read it, too. But they ignore white space, so the caller adds two facts in it.
+``Input.sent`` writes them for the caller, and ``Origin.of`` reads them for the receiver.
+
+**After the JSON: the number of arguments.** The caller appends ``MARK`` (two spaces), and then one character for each
+value: ``GIVEN`` (a space) if it has passed the value, or ``DEFAULT`` (a tab) for a parameter's default. This also
+distinguishes ``f(None)`` from ``f()``::
 
     f(1, 2)      "[1, 2]" + MARK + GIVEN + GIVEN
     f([1, 2])    "[1, 2]" + MARK + GIVEN
 
-In the same way, the marks distinguish ``f(None)`` from ``f()``.
-
-The caller also sends *claims*, which list the arguments that do not match its own annotations. A worker that finds any
-other mismatch knows that it runs another version of the code. Usually everything matches, and a single space before the
-JSON says so. Any other claims travel in a task header, together with a checksum of the input. This pair is the *seal*.
-The same header has the names of the arguments that were passed by name.
+**Before the JSON: one space, if all arguments match the caller's annotations.** Suppose that the worker then finds a
+string for ``width: int``. It knows that it runs another version of the code than the caller. If the caller sees a
+mismatch itself, it omits the space, and lists the mismatches, its *claims*, in a task header. The claims travel there
+with a checksum of the input, and this pair is the *seal*. That header also names the arguments that were passed by
+name.
 
 Some inputs cannot take more white space. The bytes of an input identify a task of a job, and are part of the
 idempotency key of a child, so they must stay the same in every release. Other inputs would become too large. Such an
 input has marks only if its JSON is ambiguous, and its claims are always in the header.
-
-``Input.sent`` writes all of this for the caller, and ``Origin.of`` reads it for the receiver.
 """
 
 from __future__ import annotations
@@ -42,8 +43,9 @@ class Input(NamedTuple):
     claims: Claims | None
     #: The names of the arguments that were passed by name, by their positions.
     names: Names
-    #: An argument position that neither the call nor the function has. The header lists the seal at this position, so
-    #: that a worker of an earlier release takes it for the name of an argument that the call lacks.
+    #: An argument position that neither the call nor the function has. The header is a list of argument names, such as
+    #: ``purge(-, -, dry_run)``, and has the seal at this position. A worker of an earlier release, which knows no seal,
+    #: then takes it for the name of an argument that the call lacks.
     free_place: int
 
     def sent(self, kind: str, *, keeps_bytes: bool = False) -> tuple[str, dict[str, str]]:
@@ -51,7 +53,8 @@ class Input(NamedTuple):
 
         With ``keeps_bytes``, the text gets no further marks, because its bytes identify the task.
         """
-        text = (" " if self.claims == {} else "") + self.text + self.ending
+        all_match = self.claims == {}
+        text = (" " if all_match else "") + self.text + self.ending
         # A character has at most four bytes, so a short text need not be encoded to be measured.
         if keeps_bytes or (len(text) > INPUT_MAX // 4 and len(text.encode()) > INPUT_MAX):
             # No white space may be added, so even empty claims must travel in the header.

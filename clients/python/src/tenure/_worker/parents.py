@@ -92,31 +92,34 @@ class Blockade:
         #: The parents at the last check, and the time at which they last changed or the worker acted.
         self._parents: set[Run] = set()
         self._since = 0.0
-        #: True if the check that is due after ``GROWTH_PAUSE`` is done. The next one is due after ``STALL_TIMEOUT``.
-        self._is_checked = False
+        #: Each blockade gets one early check after ``GROWTH_PAUSE``. Once it is done, only ``STALL_TIMEOUT`` counts.
+        self._has_checked_early = False
 
     def look(self, parents: list[Run]) -> list[Run]:
         """Return the parent whose attempt should fail, if any. ``parents`` is empty unless they hold all processes."""
         # Act only if the same parents have held all processes for long enough.
         if self._parents != {*parents}:
-            self._parents, self._since, self._is_checked = {*parents}, now(), False
+            self._parents, self._since, self._has_checked_early = {*parents}, now(), False
         is_stalled = now() - self._since >= STALL_TIMEOUT
-        is_due = is_stalled or (not self._is_checked and now() - self._since >= GROWTH_PAUSE)
+        is_due = is_stalled or (not self._has_checked_early and now() - self._since >= GROWTH_PAUSE)
         if not parents or not is_due or any(run.is_stopped for run in parents):
             return []
 
         # Try to start one more process. `blocked` is a parent whose awaited task lacks only a process.
         blocked = self._blocked(parents)
-        self._is_checked = True
-        has_grown = (blocked is not None or is_stalled) and self._grow(blocked is not None)
+        self._has_checked_early = True
+        is_process_needed = blocked is not None
+        has_grown = (is_process_needed or is_stalled) and self._grow(is_process_needed)
         if not (has_grown or is_stalled):
+            # The early check has changed nothing, so the timer keeps running towards `STALL_TIMEOUT`.
             return []
 
-        # Restart the timer and tell the user. If the blockade has lasted for `STALL_TIMEOUT` and no process could be
-        # added, the blocked parent fails, provided that it may run again.
-        self._since, self._is_checked = now(), not has_grown
+        # Restart the timer and tell the user. A new process may be blocked soon, too, so it gets a new early check.
+        self._since, self._has_checked_early = now(), not has_grown
         effect = "so one more process starts" if has_grown else "and hold all processes"
         self._note(f"{len(parents)} tasks wait for other tasks, {effect}; {_REMEDY}")
+        # If no process could be added even after `STALL_TIMEOUT`, the blocked parent fails, provided that it may run
+        # again.
         return [blocked] if blocked and blocked.start.may_repeat and not has_grown else []
 
     def _blocked(self, parents: list[Run]) -> Run | None:

@@ -1,13 +1,18 @@
 //! Warnings about steps for `tenure task replay`.
 //!
-//! Suppose that a dead workflow has finished the step `charge`, which was not undone. If the replay would run that step
-//! again, the customer could be charged twice, so the operator is told and asked first.
+//! A replay normally *keeps* the steps of the dead task: it copies their outcomes. But if a step was *undone*, which
+//! means that its undo task has reversed its effect, the replay runs that step and all later steps again.
 //!
-//! `announce` runs before the replay, and can stop it. `comment` runs afterwards, for a task that was replayed.
+//! `announce` asks the cluster for a preview before the replay, and lets the operator stop it. It warns of three risks:
 //!
-//! A step is *undone* if its undo task has reversed its effect. The replay then runs that step and all later steps
-//! again, which is how a later step such as `charge` can be repeated. It *keeps* the other steps: it copies their
-//! outcomes from the dead task.
+//! * **A repeated step.** `reserve` was undone, and the later step `charge` was not. The replay runs both again, so the
+//!   customer could be charged twice.
+//! * **A failed undo task.** The undo task of `charge` has no result, so the charge may still stand when the replay
+//!   repeats it.
+//! * **A step that is kept after a failure.** `fetch` failed, and the workflow continued with `report`. The replay
+//!   tries `fetch` again, but keeps the value of `report`, which is outdated if `fetch` succeeds.
+//!
+//! `comment` runs afterwards, for a task that was replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +26,8 @@ use super::{may_proceed, timeline};
 use crate::compat;
 use crate::shell::output::Output;
 
-/// Warns of the steps that these requests would run again although they were not undone, of the steps that they keep
-/// after a repeated failure, and of failed undo tasks. Also names the steps that failed child tasks keep. In a
-/// terminal, fails after a warning unless the operator agrees.
+/// Prints the warnings about these requests, and a note on the steps that failed child tasks keep. After a warning in
+/// a terminal, it fails unless the operator agrees.
 pub(crate) async fn announce(
     cluster: &Cluster,
     requests: &[WantedDeadTasks],
@@ -181,9 +185,8 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
         output.warning(&format!("`{name}` of {id} was not undone, and {replay} repeats it with a new key"));
     }
 
-    // The rest looks for a failure or a timeout that the replay has kept, and that may make it fail again. Each step
-    // is wrapped in a `Document`, which `&**step` removes.
-    // If no step of the dead task has failed or timed out, the replay cannot have kept such a step.
+    // The rest looks for a failure or a timeout that the replay has kept, and that may make it fail again. There can be
+    // one only if the dead task had one. (`&**step` takes a step out of the `Document` that also holds its JSON.)
     if last_failure_or_timeout(&Vec::from_iter(dead_steps.iter().map(|step| &**step))).is_none() {
         return;
     }

@@ -10,11 +10,14 @@
 //! * Its **round** is the number of earlier children at that place whose steps were undone. The first charge has the
 //!   key `PLACE-0`, and the charge after a refund has `PLACE-1`.
 //!
-//! The keys of the child's own children are derived from both parts, so a new round renews them, too.
+//! The rounds must outlive the task that has undone the work. Suppose that the order t1 refunds its charge, and its
+//! replay t2 fails before it reaches the charge. When t2 is replayed as t3, the record of t1 may have expired, but t3
+//! must still use `PLACE-1`. So the rounds are stored for the **line** t1, t2, t3 as a whole. A line consists of a
+//! *root*, which is a workflow without a parent, and all its replays that share its keys. It is named by its first
+//! task, here t1.
 //!
-//! A replay may fail before it reaches the children, and the earlier records may be removed by then. So the rounds are
-//! not stored with a task, but with its **line**. A line consists of a *root*, which is a workflow without a parent,
-//! and all replays of it that share its keys. In the example, these are the order and its replays.
+//! Keys are derived from the top down: a root's `ChildKey` comes from its own idempotency key (`key_of_parent`), and a
+//! child's from the place and the round of its parent. So a new round also renews the keys of all descendants.
 //!
 //! `give_child_keys` computes the keys of new children, and `retire_keys` begins a new round. The methods from
 //! `join_line` on track the tasks of each line, so that its rounds can be removed after the last one.
@@ -45,7 +48,9 @@ pub struct ChildKey {
     /// True if that task has no idempotency key. The key then depends on the task's id, which is unique only in its
     /// cluster.
     is_local: bool,
+    /// The hash that identifies the call.
     place: ChildKeyHash,
+    /// The number of earlier children of that call whose steps were undone.
     round: u32,
 }
 
@@ -56,7 +61,7 @@ pub(super) type ChildKeyHash = (u64, u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Round(pub(super) u32);
 
-/// The rounds of all lines. A line is named by its first task.
+/// The rounds of all lines. `Tasks` has them in `workflows.lines`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LineageRounds {
     /// The next round, by line and place.
@@ -89,8 +94,9 @@ impl Tasks {
         let record = self.records[&owner].record();
         let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
 
-        // The parent may itself be a child that a replay continues, and have its key from an earlier line (see
-        // `key_to_inherit`). That line's rounds will be removed, so the new children join the line of the current root.
+        // Usually the parent is in the same line as its root. The exception is a parent that has inherited its key from
+        // a child of an earlier line (see `key_to_inherit`). The rounds of that line will be removed, so the new
+        // children must use the line of the current root. Their places then depend on both keys.
         let root = self.path_to_root(owner).last().and_then(|root| self.records.get(&root));
         if let Some(root) = root.map(|root| key_of_parent(&root.record())).filter(|root| root.line != parent.line) {
             parent = ChildKey { place: hash_of(&(parent.place, root.place)), round: parent.round, ..root };
@@ -110,8 +116,9 @@ impl Tasks {
         }
     }
 
-    /// Returns the key for a child that a replay continues. `former` is its predecessor, which has ended without a
-    /// result. The new child takes over that task's key, unless work under the key was undone.
+    /// Returns the key for a new child of a replay. `former` is the child that made the same call before the replay,
+    /// and has ended without a result. The new child continues its work under the same key, unless work under that key
+    /// was undone.
     pub(super) fn key_to_inherit(&self, former: TaskId) -> Option<ChildKey> {
         let key = self.records[&former].record().options.child_key()?;
         let has_later_round = self.workflows.lines.next_round(key.line, key.place) > key.round;
@@ -127,8 +134,8 @@ impl Tasks {
         if let Some(ChildKey { line, place, round, .. }) = key {
             // A new task with the root's idempotency key may run concurrently with the root's replay, and may already
             // have reached a later round.
-            let known = self.workflows.lines.next_round(line, place);
-            self.put_round(line, place, known.max(round.saturating_add(1)));
+            let stored_round = self.workflows.lines.next_round(line, place);
+            self.put_round(line, place, stored_round.max(round.saturating_add(1)));
         }
         // Remember the root's idempotency key, so that a later task with that key joins the line and sees its rounds.
         if let Some(root) = self.path_to_root(id).last().and_then(|root| self.records.get(&root)).cloned() {
@@ -152,6 +159,7 @@ impl Tasks {
     pub(in crate::tasks) fn leave_line(&mut self, record: &Record) {
         // If work in the line was undone, the key stays retired for some time after this record has expired.
         self.retire_once_key(record, record.expires_at().expect("only an ended task is removed"));
+        // The first task of a line names no earlier one, and is not listed in `replays`.
         let Some(first) = record.options.resumes() else { return self.discard_line_if_unused(record.id()) };
         self.workflows.lines.replays.remove(&(first.task, record.id()));
         self.discard_line_if_unused(first.task);
@@ -210,20 +218,21 @@ impl Row for Round {
     }
 }
 
-/// Returns the key from which the keys of a task's children are derived. For a root, it has the same source as the keys
-/// of the root's steps.
+/// Returns the key from which the keys of a task's children are derived. For a child, this is its own key. A root has
+/// no `ChildKey`, so one is computed here.
 fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
         // A root derives its key from the first task of its line: from that task's idempotency key, or else from its
         // id. Its round, `key_round`, is the number of earlier tasks with that key whose steps were undone.
+        // `resumes` names that first task, unless the root is the first task itself.
         let own = (record.id(), &record.spec().once_key);
         let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
-        let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));
-        let is_local = given.is_none();
+        let (line, idempotency_key) = first.map_or(own, |first| (first.task, &first.once_key));
+        let is_local = idempotency_key.is_none();
         ChildKey {
             line,
             is_local,
-            place: hash_of(&(given, is_local.then_some(line))),
+            place: hash_of(&(idempotency_key, is_local.then_some(line))),
             round: record.options.unpack().key_round,
         }
     })

@@ -14,8 +14,9 @@
 //! moves back to number 1, ahead of the second signal. So queued rows are in the order of their arrival, and taken rows
 //! are in the order in which they were taken.
 //!
-//! Rows also pass between tasks. A replay gets them through `copy` and `merge_ids`. When signal-with-start begins the
-//! next task for an idempotency key, that task gets them from the previous one through `pass_on` or `copy_ids`.
+//! A sender may repeat its request after the task has ended, so rows also pass to the task that continues the work. A
+//! replay gets them through `copy` and `merge_ids`. When signal-with-start begins the next task for an idempotency key,
+//! that task gets them from the previous one through `pass_on` or `copy_ids`.
 //!
 //! # Invariants
 //!
@@ -115,6 +116,7 @@ impl Tasks {
     /// Returns the last task that has taken over the work of this one, such as its replay, if that has a record.
     /// Otherwise returns this task.
     pub(super) fn receiver_for(&self, task: TaskId) -> TaskId {
+        // `on_from` follows the chain of replays. Before cluster version 10, a signal is not forwarded along it.
         let last = self.lineages.on_from(task).last().filter(|last| self.stage(*last).is_some());
         last.filter(|_| self.version >= Version::V10).unwrap_or(task)
     }
@@ -158,14 +160,14 @@ impl SignalQueues {
         }
     }
 
-    /// Returns a taken signal to the queue, under the number `first` that it had before it was taken.
-    pub(super) fn put_back(&mut self, task: TaskId, first: u64, value: &Bytes) {
+    /// Returns a taken signal to the queue, under the number that it had before it was taken.
+    pub(super) fn put_back(&mut self, task: TaskId, old_number: u64, value: &Bytes) {
         // The queue forgets only the oldest taken signals, and keeps at least as many as a task can have waits between
         // two restarts. So the row of this signal still exists.
-        let found = self.numbers(task).rfind(|number| self.rows[&(task, *number)].queued_as == Some(first));
+        let found = self.numbers(task).rfind(|number| self.rows[&(task, *number)].queued_as == Some(old_number));
         if let Some(number) = found {
             let signal = self.remove(task, number);
-            self.insert(task, first, QueuedSignal { value: Some(value.clone()), queued_as: None, ..signal });
+            self.insert(task, old_number, QueuedSignal { value: Some(value.clone()), queued_as: None, ..signal });
         }
     }
 
@@ -174,9 +176,9 @@ impl SignalQueues {
     pub(super) fn copy(&mut self, from: TaskId, to: TaskId, mut returned: BTreeMap<u64, Bytes>) {
         for number in Vec::from_iter(self.numbers(from)) {
             let signal = self.rows[&(from, number)].clone();
-            match signal.queued_as.and_then(|first| returned.remove_entry(&first)) {
-                Some((first, value)) => {
-                    self.insert(to, first, QueuedSignal { value: Some(value), queued_as: None, ..signal })
+            match signal.queued_as.and_then(|old_number| returned.remove_entry(&old_number)) {
+                Some((old_number, value)) => {
+                    self.insert(to, old_number, QueuedSignal { value: Some(value), queued_as: None, ..signal })
                 }
                 None => self.insert(to, number, signal),
             }
@@ -202,9 +204,11 @@ impl SignalQueues {
         }
     }
 
-    /// Lets the replay `to`, which has its own rows, also recognise duplicates of the signals of `from`, a later task
-    /// with the same idempotency key. `held` has the signals that the waits of `to` have taken, by the numbers that
-    /// they had in the queue.
+    /// Lets a replay also recognise duplicates of the signals of a later task with the same idempotency key.
+    ///
+    /// Suppose that t1 has failed, t2 was started with the same key, and t1 is then replayed as t3. A repeated request
+    /// for a signal that t2 has received now reaches t3. So t3 (`to`) gets the ids of t2 (`from`), as taken signals.
+    /// `held` has the signals that the waits of t3 have taken, by the numbers that they had in the queue.
     pub(super) fn merge_ids(&mut self, from: TaskId, to: TaskId, held: &BTreeSet<u64>) {
         for number in Vec::from_iter(self.numbers(from)) {
             let signal = QueuedSignal { value: None, queued_as: None, ..self.rows[&(from, number)].clone() };
@@ -212,10 +216,10 @@ impl SignalQueues {
                 self.push(to, signal);
             }
         }
-        // A held signal needs its row to return to the queue. The rows with the lowest numbers are forgotten first, so
-        // the rows of held signals move to the end.
+        // The added rows may exceed the limit, and the rows with the lowest numbers are then forgotten. But a signal in
+        // `held` can return to the queue only while it has its row. So these rows move to the end first.
         for number in Vec::from_iter(self.numbers(to)) {
-            if self.rows[&(to, number)].queued_as.is_some_and(|first| held.contains(&first)) {
+            if self.rows[&(to, number)].queued_as.is_some_and(|old_number| held.contains(&old_number)) {
                 let next = self.next_number(to);
                 let signal = self.remove(to, number);
                 self.insert(to, next, signal);
@@ -246,8 +250,10 @@ impl SignalQueues {
     /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, task: TaskId, number: u64, signal: QueuedSignal) -> bool {
         let is_new = !self.rows.contains_key(&(task, number)) && !self.is_duplicate(task, &signal);
-        // A taken signal can return only if its first number is lower and still free.
-        let can_return = signal.queued_as.is_none_or(|first| first < number && !self.rows.contains_key(&(task, first)));
+        // A taken signal can return only if its number in the queue is lower and still free.
+        let can_return = signal
+            .queued_as
+            .is_none_or(|old_number| old_number < number && !self.rows.contains_key(&(task, old_number)));
         let is_sound = is_new && can_return && number < u64::MAX / 2 && signal.check().is_ok();
         if is_sound {
             self.insert(task, number, signal);

@@ -1,17 +1,20 @@
-"""Stops functions in three stages: a request, an interrupt, and finally a kill of their process.
+"""Stops task functions that must end, for example because their tasks were cancelled.
 
-Suppose that a cancelled function ignores the first two stages. Its attempt is then *late*. Killing its process would
-also kill its *neighbours*, the other attempts in that process, so the kill waits while one of them is still making
-progress. Until then, the cluster starts no successor, but the late attempt may lend its slot.
+The worker's pool runs the functions in its *children*, which are processes or threads. A ``Run`` is the pool's record
+of one attempt. With a grace period of 9 seconds, a function is stopped in three stages:
 
-The pool calls ``begin`` for the first stage, and then ``enforce`` repeatedly for the other two. A ``Run`` is the pool's
-record of one attempt, and a *child* is the process or thread of the worker in which it runs. Children that are threads
-get only the first stage, because a thread cannot be killed. A *parent* is unrelated to these children: it is an attempt
-that waits for other tasks.
+1. Immediately, ``begin`` asks it to stop.
+2. After 3 seconds, ``enforce`` raises an exception inside it. The pool calls that method repeatedly.
+3. After 9 seconds, the attempt is *late*, and ``enforce`` kills its process.
 
-There is one exception to the wait, because the time limit of a step must not depend on neighbours. If a step has timed
-out and so ended its attempt, and only the step's blocked code is left, the process abandons that code and takes no more
-attempts.
+A thread can be neither interrupted nor killed, so a late attempt in a thread is only given up.
+
+A process may run several attempts, and the kill would also end the others, the late attempt's *neighbours*. So the kill
+is postponed while a neighbour is still making progress, for at most ``stop_wait`` seconds. Meanwhile the cluster does
+not start the task again, but ``lend_slots`` lets other tasks use the late attempt's slot.
+
+A step's time limit must not depend on neighbours. So if a step has timed out, and only its blocked code is left, the
+process is told to abandon that code. The attempt then ends without the kill, and the process takes no more attempts.
 """
 
 from __future__ import annotations
@@ -32,12 +35,13 @@ class _Stop:
     """The times of the next stages in stopping one function."""
 
     child: Child
+    #: ``None`` once the interrupt was sent, and for a thread.
     interrupt_at: float | None
     #: The end of the grace period. From then on the attempt is late, and its process may be killed.
-    kill_at: float = inf
+    late_at: float = inf
     #: The time at which the process is killed even if a neighbour is still making progress.
-    kill_by: float = inf
-    #: The progress message that explains this wait.
+    kill_deadline: float = inf
+    #: The progress message that tells the user why the kill is postponed. ``None`` until it is postponed.
     notice: Progress | None = None
     is_killed: bool = False
 
@@ -57,6 +61,7 @@ class Stops:
         self._alive_at: dict[Run, float] = {}
 
     def __bool__(self) -> bool:
+        """Return true if a stop is still in progress."""
         return any(not stop.is_killed for stop in self._stops.values())
 
     def begin(self, run: Run, grace: float, may_wait: bool) -> None:
@@ -65,6 +70,7 @@ class Stops:
         The interrupt follows after a third of ``grace`` seconds, and the kill after all of them. With ``may_wait``, the
         kill may wait for neighbours for up to ``stop_wait`` further seconds.
         """
+        # A child's attempts are listed by their fencing tokens.
         child = next((child for child, state in self._processes.states.items() if run.start.fence in state.runs), None)
         if child is not None and not run.is_stopped:
             child.send(Stop(run.start.fence))
@@ -72,8 +78,8 @@ class Stops:
         run.is_stopped = True
         if stop := self._stops.get(run):
             end = now() + grace
-            stop.kill_at = min(stop.kill_at, end)
-            stop.kill_by = min(stop.kill_by, end + (self._plan.stop_wait if may_wait else 0.0))
+            stop.late_at = min(stop.late_at, end)
+            stop.kill_deadline = min(stop.kill_deadline, end + (self._plan.stop_wait if may_wait else 0.0))
 
     def note_alive(self, run: Run) -> None:
         self._alive_at[run] = now()
@@ -83,7 +89,8 @@ class Stops:
         self._alive_at.pop(run, None)
 
     def kill_by(self, run: Run) -> float:
-        return stop.kill_by if (stop := self._stops.get(run)) else -inf
+        """Return the latest time at which the attempt's process is killed, or ``-inf`` if it is not being stopped."""
+        return stop.kill_deadline if (stop := self._stops.get(run)) else -inf
 
     def notice(self, run: Run) -> Progress | None:
         return stop.notice if (stop := self._stops.get(run)) else None
@@ -101,16 +108,18 @@ class Stops:
                 self._retire(stop.child, self._processes.states[stop.child])
 
         # The third stage concerns the attempts whose grace period has ended.
-        late = {run: stop for run, stop in pending.items() if stop.kill_at <= now()}
+        late = {run: stop for run, stop in pending.items() if stop.late_at <= now()}
         if not self._plan.has_processes:
             # A thread can only be given up. One with resources still holds them, so it stays unless the pool is closed.
             return [(run, late[run].child) for run in late if not run.start.resources or self._processes.is_closed]
-        # Waiting for a neighbour makes no sense if it is late itself, or waits for a late attempt.
+
+        # Kill the process of each late attempt, unless a neighbour is worth waiting for. A neighbour is not if it is
+        # late itself, or cannot end before a late attempt (`blocked`).
         blocked = self._blocked_by(set(late))
         for run, stop in late.items():
             others = (other for other in self._processes.states[stop.child].runs.values() if other not in blocked)
             neighbour = next((other for other in others if self._is_responsive(other, stop)), None)
-            if neighbour is not None and now() < stop.kill_by:
+            if neighbour is not None and now() < stop.kill_deadline:
                 self._wait_for_neighbour(run, stop, neighbour)
             else:
                 stop.is_killed = True
@@ -122,19 +131,23 @@ class Stops:
 
         Such attempts keep their threads and connections, so their number is limited to the pool's number of slots.
         """
-        # An attempt is *set aside* once it has lent its slot here.
+        # `is_set_aside` marks the attempts whose slots this method has lent. `is_waiting` is true if an attempt's slot
+        # is lent for any reason, and a child's `waiting` counts such attempts.
         lendable = self._plan.children * self._plan.slots - sum(run.is_set_aside for run in self._stops)
-        delayed = (run for run, stop in self._stops.items() if stop.notice and not stop.is_killed)
-        # `is_waiting` is true for an attempt whose slot is already lent.
-        runs = [run for run in delayed if not run.is_waiting][:lendable]
+        postponed = (run for run, stop in self._stops.items() if stop.notice and not stop.is_killed)
+        runs = [run for run in postponed if not run.is_waiting][:lendable]
         for run in runs:
             run.is_set_aside = True
             self._processes.states[self._stops[run].child].waiting += 1
+            # The child takes no more attempts since the interrupt, so the free slot needs a replacement for it.
             self._processes.replenish()
         return bool(runs)
 
     def _blocked_by(self, late: set[Run]) -> set[Run]:
-        """Return the late attempts, and the parents that cannot end before them."""
+        """Return the late attempts, and the attempts that cannot end before them.
+
+        These are *parents*: attempts that wait for other tasks. The word is unrelated to the pool's children.
+        """
         if not late:
             return late
         parents = {run for state in self._processes.states.values() for run in state.runs.values() if run.is_parent}
@@ -151,8 +164,8 @@ class Stops:
     def _wait_for_neighbour(self, run: Run, stop: _Stop, neighbour: Run) -> None:
         """Postpone a kill: tell the user why, and ping the child to check that its attempts are making progress."""
         text = f"it has not stopped; killing its process must wait for {neighbour.start.attempt}"
-        # If the attempt already has its outcome (`ending`), the child may abandon the blocked code. An attempt with
-        # resources is excluded, because that code would still hold them.
+        # The first time only: if a step or the worker has already decided the attempt's outcome (`ending`), the child
+        # may abandon the blocked code. An attempt with resources is excluded, because that code would still hold them.
         if stop.notice is None and run.ending is not None and not run.start.resources:
             stop.child.send(Abandon(run.start.fence))
         if stop.notice is None or stop.notice.text != text:
@@ -169,7 +182,8 @@ class Stops:
         It is not if its function has already ended (``withheld``), or if it has not responded to pings for too long.
         That happens when the interpreter lock or a blocked event loop holds it up.
         """
-        return not neighbour.withheld and now() < max(self._alive_at.get(neighbour, -inf), stop.kill_at) + PING_TIMEOUT
+        # The silence counts from the end of the grace period at the earliest, because the pings begin only then.
+        return not neighbour.withheld and now() < max(self._alive_at.get(neighbour, -inf), stop.late_at) + PING_TIMEOUT
 
 
 #: Times in seconds: between two pings, and without a response until a function counts as stuck.
