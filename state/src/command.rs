@@ -8,6 +8,12 @@
 //! "Answered with" names the result of applying a command, and "Since" the first cluster version that has it. Labels
 //! such as F12 name rules in `docs/internals/rules.md`.
 //!
+//! Several commands distinguish two ways to learn that a process has died. A newer process of the same node is *proof*.
+//! A closed link and a refused connection are only *evidence*, which is enough only for sessions and tasks that accept
+//! the small risk of a mistake.
+//!
+//! A variant is encoded by its position, so the variants are listed in the order of their introduction, not by subject.
+//!
 //! The types that the commands carry follow. The largest is `WorkerOffer`, in which a worker tells the master what it
 //! can run. Some of its fields concern *waiting parents*: attempts that stay on their worker while they wait for tasks
 //! that they have submitted. Such a parent lends its CPUs to other attempts, but keeps its other resources.
@@ -209,8 +215,8 @@ pub enum Operation {
     Shards(ShardOperation),
     /// Sends messages to an actor, or changes actors for a host or an operator. Since [`Version::V6`].
     Actors(ActorOperation),
-    /// Releases or drops the held ones of these tasks, a limited number at a time. Answered with [`Answer::Purged`].
-    /// Since [`Version::V8`].
+    /// Decides about the tasks in the list that wait for an operator after a restore or a recovery: releases or drops
+    /// them, a limited number at a time. Answered with [`Answer::Purged`]. Since [`Version::V8`].
     DecideHeld(HeldVerdict, BTreeSet<TaskId>),
     /// Allows the records of these finished tasks to be evicted when memory is short. Answered with [`Answer::Count`].
     /// Since [`Version::V8`].
@@ -264,7 +270,8 @@ pub enum Operation {
     /// Queues a signal in the unfinished task with a key, and starts that task if there is none. Answered with
     /// [`Answer::Submitted`]. Since [`Version::V10`].
     SignalWithStart(Box<SignalWithStart>),
-    /// Records uploads, or renews their leases. Answered with [`Answer::Ok`]. Since [`Version::V10`].
+    /// Records the files that a client uploads for its commands, or extends the time for which they are kept. Answered
+    /// with [`Answer::Ok`]. Since [`Version::V10`].
     Announce(Box<crate::Announcement>),
     /// Executes a write at most once for its idempotency key. Answered like that write. Since [`Version::V11`].
     Idempotent(Box<crate::Idempotent>),
@@ -476,10 +483,12 @@ numbered_in_old_form! {
         pub labels: BTreeMap<String, String>,
         /// The build of its node, if the node announces it.
         pub build: Option<Build>,
-        /// A kind that fails here. The master records it, so that every node can show it.
+        /// A task kind that fails on this worker and succeeds on others. The master adds this to the offer, so that
+        /// every node can show it.
         pub failing: Option<Box<Failing>>,
-        /// The kinds that have slots of their own (a [share](crate::compat::shares::Share)), each with the number of
-        /// its share and the share's number of slots.
+        /// The task kinds that have slots of their own. Such a pool of slots is a
+        /// [share](crate::compat::shares::Share), and each value has the number that identifies the share, and then its
+        /// number of slots.
         pub shares: BTreeMap<String, (u32, u32)>,
         /// The amounts that its attempts may take together.
         pub resources: Resources,
@@ -535,6 +544,7 @@ impl WorkerOffer {
             None => format!("kind `{kind}` and tenant `{name}`"),
         };
         let work = self.failing_submitter.iter().fold(work, |work, name| format!("{work} that `{name}` submits"));
+        // The scope has the positions of the GPUs, and the offer has their names.
         let gpus: Vec<_> = self.gpus.iter().flat_map(|offer| gpus.positions().map(|it| offer.name(it))).collect();
         let worker = if self.label.is_empty() { "this node" } else { self.label.as_str() };
         let place = if gpus.is_empty() { worker.to_owned() } else { format!("{} of {worker}", gpus.join(", ")) };

@@ -1,17 +1,25 @@
 //! Backups: files that hold the state of a cluster after one log entry.
 //!
-//! A file begins with the eight bytes `tenurebk` and the data format, as in the redb file. Pieces follow: a
-//! [`Description`], the chunks of a snapshot image in their order, the files of the archive in parts, and the end with
-//! a hash of everything before it. Each piece has its length, a checksum, and its content. All numbers are
-//! little-endian and have four bytes.
+//! A backup has the two things that a restore needs: the replicated state, as the chunks of a snapshot image, and the
+//! files of the archive, to which finished tasks have moved from that state.
 //!
-//! | part of a piece | content |
+//! A backup begins with the eight bytes `tenurebk` and the number of its data format. The rest is a series of *pieces*:
+//!
+//! 1. a [`Description`]
+//! 2. one piece for each chunk of the image, in their order
+//! 3. the files of the archive, each in one or more pieces
+//! 4. the end, with a hash of everything before it
+//!
+//! Each piece has three fields. All numbers are little-endian and have four bytes.
+//!
+//! | field | meaning |
 //! |---|---|
 //! | length | the length of the content, at most [`PIECE_MAX`] |
 //! | checksum | CRC-32C of the number of the piece, counted from zero, and of the content |
 //! | content | an encoded [`Piece`] |
 //!
-//! An [`Encoder`] makes the parts of a file, and a [`Decoder`] reads them. Neither of them does any I/O.
+//! An [`Encoder`] produces these bytes, and a [`Decoder`] parses them. Neither of them does any I/O. `Backup::read`
+//! feeds a decoder from a file, and builds the state.
 //!
 //! # Invariants
 //!
@@ -135,6 +143,8 @@ impl Backup {
     ///
     /// [`BackupError`] with the position and the cause.
     pub fn read_with(mut source: impl Read, mut keep: impl FnMut(FileName, &[u8])) -> Result<Self, BackupError> {
+        // The cluster keeps running during a backup, so the archive's files may be newer than the state. `archive`
+        // collects the files, and brings the state in line with them.
         let mut archive = BackupCheck::default();
         let mut decoder = Decoder::default();
         let (mut description, mut image) = (None, BackupImage::Partial(Box::default()));
@@ -154,6 +164,7 @@ impl Backup {
                         // `add` returns the content of a file after its last part, unless the file is empty, which
                         // means lost.
                         if let Some(content) = archive.add(&part).map_err(|why| decoder.damaged(why))? {
+                            // Remove the tasks from the state that were purged or erased from this file meanwhile.
                             archive.reconcile(image.state().map_err(|why| decoder.damaged(why))?, part.name, &content);
                             keep(part.name, &content);
                         }
@@ -162,6 +173,8 @@ impl Backup {
                 }
             }
         }
+
+        // Check that the backup is complete, and find the archived tasks that the state lists but the files lack.
         let bytes = decoder.finish()?;
         let mut state = std::mem::take(image.state().map_err(|why| decoder.damaged(why))?);
         let missing = archive.finish(&mut state);

@@ -1,6 +1,10 @@
 //! Normalises arguments and environment variables, so that small differences are forgiven: blanks around list entries,
 //! a `~` that no shell has expanded, or a byte order mark from a file.
 //!
+//! For example, `--join "a:7400, b:7400,"` becomes `--join a:7400,b:7400`, and `TENURE_DATA=~/data` names a directory
+//! in
+//! the user's home.
+//!
 //! This happens before clap parses the command line. `forgiving` changes clap's definition of the arguments, and
 //! `arguments` rewrites the *words*, the strings that the shell has passed. A *verb* is a subcommand.
 //!
@@ -84,10 +88,13 @@ fn value_of_variable(arg: &Arg, raw_value: &str) -> String {
 pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     // The innermost subcommand that the words have named so far.
     let mut verb = command;
-    // The state that is carried from word to word. `is_value`: the next word is the value of a flag. `is_list_value`:
-    // that value is a list. `is_literal`: all remaining words stay unchanged, because they follow `--` or belong to the
-    // program that the subcommand runs.
-    let (mut is_value, mut is_list_value, mut is_literal) = (false, false, false);
+    // True if the next word is the value of a flag.
+    let mut is_value = false;
+    // True if that value is a list.
+    let mut is_list_value = false;
+    // True once all remaining words must stay unchanged, because they follow `--` or belong to the program that the
+    // subcommand runs.
+    let mut is_literal = false;
     with_python_verb(command, words.collect())
         .into_iter()
         .map(|word| {
@@ -103,10 +110,11 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
                 return list(text).into();
             }
             let (flag, value) = text.split_once('=').map_or((text, None), |(flag, value)| (flag, Some(value)));
-            let is_list = |arg: &Arg| {
+            let is_this_list_flag = |arg: &Arg| {
                 flag.strip_prefix("--").is_some_and(|name| has_name(arg, name)) && arg.get_value_delimiter().is_some()
             };
-            match (verb.get_arguments().any(is_list), value) {
+            // The first item is true if this word names a flag that takes a list.
+            match (verb.get_arguments().any(is_this_list_flag), value) {
                 (true, Some(value)) => return format!("{flag}={}", list(value)).into(),
                 (true, None) => is_list_value = true,
                 // Any other word may name a subcommand.
@@ -132,6 +140,7 @@ fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString
 
     // The second word is a Python module, unless it is a subcommand or looks like a typo of one.
     let word = &*texts[next_index];
+    // An existing file or directory is a module even if its name resembles a subcommand.
     let is_module = || Path::new(word).is_dir() || Path::new(word).with_extension("py").is_file();
     let is_misspelt = worker.get_subcommands().any(|inner| is_typo(word, inner.get_name())) && !is_module();
     if word != "help" && worker.find_subcommand(word).is_none() && !is_misspelt {

@@ -1,9 +1,10 @@
 //! A cluster of processes with the user's program in it, and the operations that inject faults into both.
 //!
 //! The user's program runs in one of two ways. Either it embeds the nodes, as in `ProcessCluster`, or one instance of
-//! it runs beside each node, as in `tenure dev -- COMMAND`. Such an instance is called a *sidecar* or a *copy*. It
-//! knows only its own node, and shares all faults with it, as if the two were on one machine. A *plain node* is a
-//! `tenure node` process, which does not embed the user's program. A node and its sidecar have the same index.
+//! it runs beside each node, as in `tenure dev -- COMMAND`. Such an instance is a *sidecar*, which the public names
+//! call a *copy*. It knows only its own node, and shares all faults with it, as if the two were on one machine. A
+//! *plain node* is a `tenure node` process, which does not embed the user's program. A node and its sidecar have the
+//! same index.
 //!
 //! Besides killing, freezing and partitioning processes, a test can disturb the *proxies* through which a program
 //! reaches other services, such as its database. The `Wiring` of a program has these proxies, and the ports at which
@@ -16,6 +17,9 @@
 //! each operation that begins or ends a fault runs inside `changing`, which notes the programs that the fault affects.
 //! Each wait calls `supervise`, which restarts those programs if they have exited, and returns an error for any other
 //! exit. Both functions are in `supervisor`.
+//!
+//! The file has the public operations first, then the waits for readiness (`await_ready`), and then the single faults,
+//! in the implementation of `Target`.
 
 mod copies;
 mod panics;
@@ -284,6 +288,7 @@ impl Testbed {
         let indexes = |ids: Vec<String>| -> Option<Vec<usize>> {
             ids.iter().map(|id| self.index_by_node_id.get(id).copied()).collect()
         };
+        // Keep the previous voters unless a voter has responded, and the index of every voter is known.
         if let Some(voters) = voter_ids.and_then(indexes) {
             self.voters = voters;
         }
@@ -293,8 +298,8 @@ impl Testbed {
     async fn first_unready(&mut self) -> Option<usize> {
         let has_fault = self.processes.has_fault();
         for index in self.running() {
-            // Without a quorum, a program may be unable to start. A node that is left down has ended, and is not
-            // restarted.
+            // Skip a node without a quorum, because its program may be unable to start. Also skip a plain node that has
+            // ended and will not be restarted.
             if !self.has_quorum(index) || self.is_left_down(index) {
                 continue;
             }
@@ -302,6 +307,7 @@ impl Testbed {
                 true => self.processes.status(index).await.is_some(),
                 false => self.processes.is_ready(index).await,
             };
+            // The program must be running, too, and must listen at all its ports.
             if !is_node_up || self.is_restarting(index) || self.wiring(index).closed_port().await.is_some() {
                 return Some(index);
             }
@@ -324,7 +330,8 @@ impl Testbed {
         let is_in_time = || began.elapsed() < FIRST_RESPONSE_TIMEOUT;
         let has_answered = async |testbed: &Self| {
             let status = testbed.processes.status(index).await;
-            // A copy should not find its node without a master if the cluster has one.
+            // Without sidecars, any response is enough. A sidecar should not start before its node has found the
+            // master, unless the faults leave the node without a quorum.
             status.is_some_and(|it| it.master_is_fresh || testbed.sidecars.is_empty() || !testbed.has_quorum(index))
         };
         while is_in_time() && !has_answered(self).await {
@@ -404,6 +411,7 @@ impl Target for Testbed {
     }
 
     async fn shutdown(&mut self, node: usize) -> Result<(), Diagnostic> {
+        // Stop the user's program with SIGTERM, and then the node. `kill` ends whatever is left, and records the stop.
         self.begin_shutdowns(&[node]);
         let verdict = self.await_shutdowns(&[node]).await;
         self.processes.shut_down(node, self.rules.timeout).await;
@@ -466,8 +474,8 @@ impl Target for Testbed {
         Ok(())
     }
 
-    /// Keeps watching after the last fault, until that fault can excuse no further exit. Until then, a program is *on
-    /// probation*: if the fault has broken it, it may exit only some time after its restart.
+    /// Keeps watching after the last fault. A program that the fault has broken may exit only some time after its
+    /// restart, so it is *on probation* for a while. This waits until no program is on probation any more.
     async fn await_probation(&mut self) -> Result<(), Diagnostic> {
         while (0..self.supervised.len()).any(|index| self.is_on_probation(index)) {
             self.wait(SUPERVISE_EVERY).await?;

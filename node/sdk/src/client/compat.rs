@@ -1,8 +1,9 @@
 //! Adapts the client's requests to clusters of earlier versions.
 //!
-//! A node of an earlier release drops a request that it does not know, without a response. So the client checks each
-//! request against the cluster version before it sends it. A process that stores the replicated log reads the version
-//! from its own replica, and any other process asks the cluster.
+//! Suppose that this client sends a request that was introduced in version 10, while the cluster is still being
+//! upgraded from version 9. An old node would drop the request without a response. So the client checks each request
+//! against the cluster version before it sends it. A process that stores the replicated log reads the version from its
+//! own replica, and any other process asks the cluster.
 //!
 //! A node *speaks* a version if its build supports that version. The version of the cluster rises only when all nodes
 //! speak the new one.
@@ -65,16 +66,22 @@ pub(super) fn needed_by(work: &CallWork) -> Version {
 pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) -> Result<CallWork, Error> {
     let (began, needed, client) = (Instant::now(), needed_by(&work), client.clone().timeout(timeout));
     let consistency = if let CallWork::Read(_, consistency) = &work { *consistency } else { Consistency::Linearizable };
+
+    // Find out the cluster version. `seen` is the real one, if the cluster has reported it. Nodes before version 6
+    // cannot report it, and `supported` is then only an estimate: the version that the oldest node speaks.
     let supported = supported_version(&client, needed, consistency).await?;
     let seen = client.memo.version.get();
-    // `seen` is the real cluster version, if it is known. `supported` may only be the version of the oldest build.
     let reached = seen.unwrap_or(supported);
+
+    // Some writes have an older form, which the cluster accepts without an upgrade.
     if let CallWork::Write(operation) = &work
         && reached < needed
         && let Some(downgraded) = operation.clone().downgraded(reached)
     {
         return Ok(CallWork::Write(downgraded));
     }
+
+    // Otherwise the request stays unchanged. If the cluster is too old for it, it either waits or is refused.
     if is_worth_waiting(seen, needed, consistency) {
         await_version(&client.timeout(timeout.saturating_sub(began.elapsed())), needed).await?;
     } else if supported < needed {
@@ -109,11 +116,12 @@ pub(super) async fn supported_version(
     if seen.covers(wanted) || read_own_log(client).await {
         return Ok(seen.get().unwrap_or_default());
     }
-    // `since` is the version that introduced a query. The cluster is known to be new enough to be asked directly.
+    // If the cluster is known to have the version that introduced `Query::Version`, ask it directly.
     if seen.covers(Query::Version.since()) {
         seen.note(client.send(CallWork::Read(Query::Version, consistency), client.timeout).await?.try_into()?);
         return Ok(seen.get().unwrap_or_default());
     }
+    // The cluster may not know that query, so first ask what its nodes speak.
     let oldest = query_versions(client, consistency).await?;
     // `query_versions` has updated `seen` if the nodes can report the cluster version.
     Ok(seen.get().filter(|seen| *seen >= Query::Version.since()).unwrap_or(oldest))

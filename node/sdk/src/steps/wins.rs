@@ -1,12 +1,14 @@
-//! The requests that store the races which a handler has decided, and the pauses for races that it decides differently
-//! (see `handler::races`).
+//! Stores the winners of the races that a handler has decided, and builds the error that pauses a task whose code
+//! decides a race differently in a later attempt.
 //!
 //! Suppose that the step `quote` beats the sleep `limit` in a `select!`. The attempt stores a **win**: the name `limit`
 //! in the record of `quote`. Later attempts then keep that decision even if the code has changed, or pause the task if
 //! they cannot.
 //!
-//! The attempt's *journal* is the worker's in-memory record of its steps. `decide_race` notes a win there, and
-//! `store_wins` later sends the noted wins to the cluster. `store_last_wins` does both when the handler fails.
+//! The handler never announces a race. The module `handler::races` infers it when the handler drops the future of one
+//! step in reaction to the outcome of another. Its findings are in `journal.open().races`, where the *journal* is the
+//! worker's in-memory record of the attempt's steps. `decide_race` notes a win there, and `store_wins` later sends the
+//! noted wins to the cluster. `store_last_wins` does both when the handler fails.
 //!
 //! # Invariants
 //!
@@ -44,7 +46,8 @@ pub(super) fn decide_race(journal: &StepJournal) {
 /// Waits until the cluster has all races that the handler has decided, unless it is too old to store them.
 pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
     let wins = cx.journal().open().races.take_unstored();
-    // The requests form one shared future, so they continue even if the handler drops the step that began them.
+    // The requests form one shared future, so they continue even if the handler drops the step that began them. New
+    // wins are chained behind the earlier ones, and a caller without new wins still waits for those.
     let storing = {
         let mut storing = cx.journal().storing_wins.lock();
         if !wins.is_empty() {
@@ -59,8 +62,9 @@ pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
     }
 }
 
-/// Stores the races that the `blamed` steps have won, if this error fails the task permanently. A replay repeats these
-/// steps, and must restart the timers that have lost to them.
+/// Stores the races that the `blamed` steps have won, if this error fails the task permanently. These are the steps
+/// that are responsible for the error, so a replay repeats them. It must then restart the timers that have lost to
+/// them, and finds these timers in the stored wins.
 ///
 /// Other races are left out. An error drops all steps that the handler still awaits, even in a `try_join!`, so these
 /// steps look like losers although there was no race. If that were stored, a later attempt that awaits them would
@@ -89,6 +93,7 @@ fn send(cx: &TaskCx, earlier: Option<StoringWins>, wins: Vec<Win>) -> StoringWin
             None => compat::steps::knows_wins(&client).await,
         };
         if is_supported {
+            // `is_open` is true if the handler can still await one of the losers later.
             for Win { winner: name, losers, is_open } in wins {
                 let action = StepAction::Win { fence, losers, is_open };
                 let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await?;

@@ -9,6 +9,10 @@ A thread cannot be cancelled like a coroutine. So ``in_own_thread`` gives each t
 thread can shut down the socket of its request. The blocking code gets it from :func:`own_hangup`, and passes it to the
 transport. If the coroutine is cancelled, the request raises ``HungUp``, which ends the thread.
 
+Threads do not keep the order of calls. Suppose that a program requests a watch and then writes a key. If the write's
+thread were faster, the watch would miss the write. So a watch is opened with ``Pool.start_first``, and later calls wait
+until it has begun.
+
 ``Acquisition`` makes a blocking acquisition, such as of a lock, usable in ``async with``. A ``PerProcess`` value is
 created anew after a fork.
 """
@@ -51,7 +55,7 @@ class Pool:
         self._make = partial(ThreadPoolExecutor, size, thread_name_prefix=name)
         self._executor = PerProcess(self._make)
         #: The unfinished calls of :meth:`start_first`.
-        self._first: PerProcess[set[Future[Any]]] = PerProcess(set)
+        self._started_first: PerProcess[set[Future[Any]]] = PerProcess(set)
         #: The time at which the cluster last responded to a call.
         self._responded_at = 0.0
 
@@ -69,9 +73,9 @@ class Pool:
         A watch is opened in this way, so that it sees every write that the program makes after requesting it.
         """
         future = self.get().submit(copy_context().run, function)
-        for first in (self._first.get(), _all_started_first.get()):
-            first.add(future)
-            future.add_done_callback(first.discard)
+        for unfinished in (self._started_first.get(), _all_started_first.get()):
+            unfinished.add(future)
+            future.add_done_callback(unfinished.discard)
         return future
 
     async def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -102,7 +106,8 @@ class Pool:
         return await result
 
     def _queue(self, function: Callable[[], T], *, counts_from_last_response: bool) -> Future[T]:
-        earlier, queued_at = self._first.get().copy(), time.monotonic()
+        """Submit a function that begins after the unfinished calls of :meth:`start_first`, and note its wait."""
+        earlier, queued_at = self._started_first.get().copy(), time.monotonic()
 
         def call() -> T:
             if earlier:
@@ -142,6 +147,7 @@ class Acquisition(Generic[C]):
     async def __aenter__(self) -> C:
         # A nested block would wait for its own outer block. `is_work_of` is true in the asyncio task that has opened
         # the block, and in work that runs on its behalf or under the protection of what it holds.
+        # `self._held` is an `async` wrapper, and its own attribute `_held` is the blocking object that it wraps.
         if self._held is not None and is_work_of(self._task, getattr(self._held, "_held", None)):
             raise RuntimeError("this task is already in a block of this request, which cannot be entered twice")
         held = await self

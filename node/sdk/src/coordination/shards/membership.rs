@@ -5,6 +5,10 @@
 //! the member has *released* it. A background Tokio task passes each grant to the application as a `Shard`, and tells
 //! the cluster when the application has dropped one.
 //!
+//! The background task is a `GrantFollower`, which runs two loops. `follow` reads the grants from the cluster, and puts
+//! each new `Shard` into the shared `ShardUpdate`, from which `ShardMembership::next` takes it. A dropped `Shard` sends
+//! its fencing token into the channel `releases`, and `write` passes it on to the cluster.
+//!
 //! # Invariants
 //!
 //! * A grant is released only when its [`Shard`] is dropped. Each `Shard` keeps the session alive.
@@ -63,7 +67,8 @@ struct GrantFollower {
     update: Arc<ShardUpdate>,
 }
 
-/// The latest offer of a shard to the application.
+/// The time from which the application may take a granted shard. It is remembered for each shard, so that the pause can
+/// grow if the application keeps dropping that shard immediately.
 #[derive(Clone, Copy, Debug)]
 struct ShardOffer {
     due: Instant,
@@ -93,9 +98,10 @@ impl ShardMembership {
             }
             match self.update.take_due() {
                 // After a pause of this process, the background task may not have noticed yet that the session has
-                // expired.
+                // expired. A shard that is not valid any more is therefore skipped.
                 Ok(shard) if shard.valid_for().is_some() => return Ok(shard),
                 Ok(_) => {}
+                // No shard is due. Wait for a change, or for the end of the next shard's pause.
                 Err(Some(due)) => _ = tokio::time::timeout_at(due, self.update.changed.notified()).await,
                 Err(None) => self.update.changed.notified().await,
             }
@@ -151,8 +157,11 @@ impl GrantFollower {
     /// Passes the changes of the grants on to the application, until the session has left the set. All shards are lost
     /// when this future ends.
     async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
-        // For each grant, `held` has the signal that revokes it, and a guard that signals its end when it is dropped.
-        let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
+        // The grants that the cluster has last reported. `update` compares each new report with them.
+        let mut grants = Grants::default();
+        // For each grant, the signal that revokes it, and a guard that signals its end when it is dropped.
+        let mut held = BTreeMap::new();
+        // The latest offer of each shard, by its number.
         let mut offers = BTreeMap::<u32, ShardOffer>::new();
         while let Some(holding) = self.next_holding(&grants).await? {
             let mut granted = self.update.granted.lock();
@@ -167,6 +176,7 @@ impl GrantFollower {
                         granted.insert(shard.fence(), (offer.due, shard));
                     }
                     GrantEvent::Revoked(grant) => {
+                        // If the application has not taken the shard yet, this drops and so releases it.
                         granted.remove(&grant.fence);
                         held.entry(grant.fence).and_modify(|(revoked, _)| revoked.cancel());
                     }

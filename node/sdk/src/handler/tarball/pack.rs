@@ -1,8 +1,9 @@
 //! Packs files into a tar archive: the files that a client sends with `--send`, or that a command returns with
 //! `--return`. All files are listed first, so that too many or too large files are refused before any is read.
 //!
-//! A *note* is the metadata of an entry for which tar has no field, such as its exact modification time. A *plain*
-//! archive has no notes, so its hash depends only on the names, modes and content of the files.
+//! A *note* is metadata of an entry for which a tar header has no field, such as its exact modification time. With
+//! notes, merely touching a file changes the archive's hash. So `write_both` also produces the *plain* archive, without
+//! notes, whose hash depends only on the names, modes and content of the files.
 //!
 //! The caller creates a `PackList`, selects the notes with `with_times` or `returned_from`, lists the files with `add`,
 //! and calls `write`. Symbolic links are followed, so the archive has only files and directories. `Unpacked` describes
@@ -79,7 +80,8 @@ impl PackList {
         Self { notes: EntryNotes::Sent, ..self }
     }
 
-    /// Lets the archive replace the earlier version of a name as a whole. Needs cluster version 11.
+    /// Makes the archive replace `name` as a whole: whatever an earlier archive has put there is removed before this
+    /// one is unpacked. Needs cluster version 11.
     #[must_use]
     pub fn replacing(self, name: &Path) -> Self {
         Self { replaced: Some(name.to_owned()), ..self }
@@ -160,9 +162,10 @@ impl PackList {
         let link_groups = self.link_groups();
         for entry in &self.entries {
             let note = entry.note(&self.notes, link_groups.get(&entry.identity).copied());
-            let headers = entry.headers(None).map_err(with_path(&entry.name))?;
-            plain.write_all(&headers)?;
-            out.write_all(&note.map_or(Ok(headers), |note| entry.headers(Some(note)))?)?;
+            let plain_headers = entry.headers(None).map_err(with_path(&entry.name))?;
+            plain.write_all(&plain_headers)?;
+            // The two archives differ in their headers only if the entry has a note.
+            out.write_all(&note.map_or(Ok(plain_headers), |note| entry.headers(Some(note)))?)?;
             entry.write_content(&mut TeeWriter(out, plain))?;
         }
         // Two empty blocks end a tar archive. Returned files are followed by a description of the sent directories.
@@ -251,14 +254,18 @@ impl PackEntry {
         }
     }
 
+    /// Returns the note of this entry. `link_group` is shared by the entries that are the same file on this machine.
     fn note(&self, notes: &EntryNotes, link_group: Option<u64>) -> Option<EntryNote> {
         let note = EntryNote { modified_ns: self.modified_ns, ..EntryNote::default() };
         match notes {
             EntryNotes::None => None,
             EntryNotes::Sent => Some(EntryNote { link_group, ..note }),
             EntryNotes::Returned(directory) => Some(EntryNote {
+                // The command has written the file, if that happened after its directory was created.
                 is_new: self.modified_ns >= directory.created_ns,
+                // The command has given other users fewer permissions than the node's umask allows.
                 is_private: is_restricted(self.mode, directory.allowed),
+                // The hash of the version that the client has sent under this name, if it is known.
                 sent: directory.files.get(&self.name).and_then(|file| file.sha256).map(short_hash),
                 ..note
             }),

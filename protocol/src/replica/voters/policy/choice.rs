@@ -1,8 +1,11 @@
 //! The choice among the nodes that may vote: to fill a vacancy, or to replace a healthy voter.
 //!
-//! A healthy voter is replaced in two cases. If one zone has a majority of the voters, a vote moves to another zone, so
-//! that the cluster survives the loss of a zone. And if a former voter returns, it takes its vote back from its
-//! *stand-in*, the voter that replaced it.
+//! Suppose that the voters A, B and C are in three zones, and that C's zone goes down. The spare node D, which is in
+//! A's zone, fills the vacancy and becomes C's *stand-in*. That zone now has a majority, so its loss would stop the
+//! cluster. A healthy voter such as D is therefore replaced in two cases:
+//!
+//! * If a former voter returns, like C, it takes its vote back from its stand-in (`after_returns`).
+//! * If one zone has a majority of the voters, a vote moves to another zone (`after_spreading`).
 //!
 //! As with the redundancy zones of Consul's autopilot, a spare node in the zone of a lost voter comes first, and one in
 //! another zone is better than a vacancy. Unlike there, the number of voters does not follow from the zones.
@@ -23,8 +26,8 @@
 //!
 //! * A healthy voter loses its vote only while there are three voters or more, and all of them answer.
 //! * Votes do not move back and forth forever. A move to another zone shrinks the majority of a zone (F36 in
-//!   `docs/internals/rules.md`). A return never enlarges it, and shortens the stand-in's *line*, the list of former
-//!   voters that it stands in for (F37).
+//!   `docs/internals/rules.md`). A return never enlarges it, and shortens the list of former voters that the stand-in
+//! has replaced (F37).
 
 use std::collections::BTreeSet;
 
@@ -54,6 +57,7 @@ pub(super) fn choose_for_vacancies(
 
 /// Returns a better set of voters for a cluster without a vacancy, or `None` if the present voters should stay.
 pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
+    // A node announces its zone with its session, so the zone of a node without a session is unknown.
     let is_known = |node: &NodeId| view.zones.contains_key(node);
     if view.voters.len() < 3 || !view.voters.is_subset(view.heard) || !view.voters.iter().all(is_known) {
         return None;
@@ -65,9 +69,11 @@ pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
 
 /// Returns the voters after former ones have taken their votes back.
 fn after_returns(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
-    let lines = view.former.iter().filter(|(stand_in, _)| view.voters.contains(stand_in));
-    let pairs = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&former| (stand_in, former)));
+    let stand_ins = view.former.iter().filter(|(stand_in, _)| view.voters.contains(stand_in));
+    let pairs = stand_ins.flat_map(|(&stand_in, replaced)| replaced.iter().map(move |&former| (stand_in, former)));
+    // Each move passes a vote from a stand-in to a former voter that is available again.
     let moves: Vec<(NodeId, NodeId)> = pairs.filter(|(_, former)| spare.contains(former)).collect();
+    // This is zero if no zone has a majority.
     let majority_size = |voters: &BTreeSet<NodeId>| majority(view, voters).map_or(0, |(_, count)| count);
     // Try all returns together first, and then each one alone. Two former voters may each have a stand-in in the zone
     // of the other, so that one return alone would give a zone the majority.
@@ -100,8 +106,9 @@ fn best_candidate(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[Nod
         let zone_voters = voters_in_zone_of(view, voters, *node);
         let makes_majority = zone_voters.is_some_and(|count| count >= usize::from(view.roster.target / 2));
         let crowding = (makes_majority, zone_voters.unwrap_or(usize::MAX));
+        // A node that is ready to vote comes first, and then a learner, which has already begun to copy the log.
         let delay = (!is_ready(view, *node), !view.learners.contains(node));
-        let is_new_voter = !view.former.values().any(|line| line.contains(node));
+        let is_new_voter = !view.former.values().any(|replaced| replaced.contains(node));
         (view.unreliable.contains(node), crowding, delay, is_new_voter)
     })
 }

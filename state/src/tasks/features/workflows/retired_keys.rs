@@ -4,13 +4,19 @@
 //! has expired, a client may submit `order-7` again. But the payment service remembers the keys of the steps for much
 //! longer, and would ignore a new charge with the key of the refunded one.
 //!
-//! So the state **retires** such a key: it remembers the key's [line](super::child_keys), which is the first task with
-//! that key and its replays, and the next task with the key joins that line. This task gets the old keys for all work
-//! that still stands, and new keys for all work that was undone. The keys differ by their *round*, a counter that grows
-//! each time the work is undone. So the first task of `order-7` charges in round 0, and the next one in round 1.
+//! So the second task of `order-7` needs new step keys for the work that was undone, and the old ones for any work that
+//! still stands. Step keys therefore include a *round*, a counter that grows each time the work is undone. The first
+//! task charges in round 0, and the second one in round 1.
 //!
-//! `retire_once_key` stores the key with its line and its next round, `renew_keys` gives both to a new task with that
-//! key, and `expire_retired_keys` forgets the key in the end. A line is identified by the id of its first task.
+//! The rounds belong to a [*line*](super::child_keys): the first task with a key, together with the later tasks that
+//! continue its work, such as its replays. A line is identified by the id of its first task. Normally, a line is
+//! forgotten with the record of its last task. To prevent that, the state **retires** the key `order-7`:
+//!
+//! 1. `retire_once_key` stores the key with its line and its next round, in the table `workflows.lines.retired`.
+//! 2. `renew_keys` finds the key when it is submitted again, and gives that line and round to the new task.
+//! 3. `expire_retired_keys` forgets the key in the end.
+//!
+//! In the code, `once_key` is a task's idempotency key, and the table stores only its hash (`ChildKeyHash`).
 //!
 //! # Invariants
 //!
@@ -83,16 +89,17 @@ impl Tasks {
     /// Lets a new task join the line of its idempotency key, if that key is retired.
     pub(in crate::tasks) fn renew_keys(&self, spec: &TaskSpec, options: &mut PackedOptions) {
         let lines = &self.workflows.lines;
+        // If no key is retired, the key need not be hashed.
         let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
         if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&hash_of(key))) {
-            // The option `resumes` makes the task a part of the line.
+            // The option `resumes` names the first task of the line, and so makes the new task a part of it.
             let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
             *options = Options { resumes, key_round: round, ..options.unpack() }.into();
         }
     }
 
-    /// Retires the idempotency key of a root (a workflow without a parent) from this time on, if work in its line is
-    /// undone. It is safe to repeat.
+    /// Retires the idempotency key of `root`, a workflow without a parent, if any work in its line is undone. The key
+    /// stays retired for at least `RETIRED_KEY_KEEP` after `time`. It is safe to call this again for the same task.
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
         // Only a task that has steps, or that continues the line of an earlier task, can have work to undo.
         let has_line = root.options.has_steps() || root.options.resumes().is_some();
@@ -112,18 +119,20 @@ impl Tasks {
             return;
         }
 
+        // If the root ends without a result, its own steps are undone, so the next task needs a new round.
         let stage = root.state().stage();
-        // If the root ends without a result, its own steps are undone, so the next task needs a new round. If the
-        // root's round stays zero, the key is still retired if other work in the line was undone (`has_rounds`).
         let is_undone = stage.is_final() && stage != TaskStage::Done && self.workflows.has_undoable_steps(root.id());
         let round = options.key_round.saturating_add(is_undone.into());
-        let (lines, key, until) = (&mut self.workflows.lines, hash_of(&key), time + RETIRED_KEY_KEEP);
+
+        // Retire the key if the root's own steps were ever undone, or the steps of a descendant were. The rounds of
+        // descendants are stored separately with the line (`has_rounds`).
+        let (key_hash, until) = (hash_of(&key), time + RETIRED_KEY_KEEP);
+        let lines = &mut self.workflows.lines;
         if round > 0 || lines.has_rounds(line) {
             // If the key is retired already, it keeps its line, and neither its round nor its expiry goes back.
-            let known = lines.retired.rows.get(&key).copied().unwrap_or(RetiredKey { line, round, until });
-            lines
-                .retired
-                .put(key, RetiredKey { round: known.round.max(round), until: known.until.max(until), ..known });
+            let known = lines.retired.rows.get(&key_hash).copied().unwrap_or(RetiredKey { line, round, until });
+            let updated = RetiredKey { round: known.round.max(round), until: known.until.max(until), ..known };
+            lines.retired.put(key_hash, updated);
         }
     }
 
@@ -133,6 +142,7 @@ impl Tasks {
             let keys = &mut self.workflows.lines.retired;
             let Some(&(_, key)) = keys.expiries.get_min().filter(|(until, _)| *until <= now) else { break };
             let retired = keys.remove(key).expect("each expiry has its key");
+            // While a task of the line still has a record, the key stays retired for another period.
             if self.line_has_record(retired.line) {
                 self.workflows.lines.retired.put(key, RetiredKey { until: now + RETIRED_KEY_KEEP, ..retired });
             }

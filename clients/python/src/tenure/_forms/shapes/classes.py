@@ -20,6 +20,9 @@ Read ``Instance`` first. Its ``restore`` accepts the instances of its class, and
   mismatch is *doubtful* if it can arise although sender and receiver have the same code.
 * ``notes.loss`` warns the sender of a type that the receiver cannot restore.
 
+``restore`` can fail in two ways. A value of the wrong type, such as a list for the ``date``, is only recorded with
+``notes.reject``. If a conversion applies but fails, as for the string ``"2030-13-01"``, it raises :class:`ValueError`.
+
 ``as_received`` returns a value as it would be after a trip through JSON, where a tuple becomes a list, for example.
 ``PLAIN`` has the classes of JSON's scalars, such as ``str`` and ``int``.
 """
@@ -58,17 +61,19 @@ class Instance(Shape):
     def restore(self, value: Any, notes: Notes) -> Any:
         if type(value) in self.unchanged:
             return value
+
         notes.distance += 1
         # `as_builtin` turns a number of numpy or a lazy string of Django into a built-in value.
         return value if isinstance(value, self._cls) else self._from_other(as_builtin(value), notes)
 
     def _from_other(self, value: Any, notes: Notes) -> Any:
-        """Return the instance that a value of another class stands for."""
+        """Return the instance that a value of another class stands for. This base class converts nothing."""
+        # `as_builtin` may have made the value fit. As in Python's typing, an `int` also counts as a `float`.
         fits = isinstance(value, (int, float) if self._cls is float else self._cls)
-        # An instance of a class outside `_SCALARS` may arrive as a registered base class, or as whatever its decoder
-        # returns. So a mismatch does not prove that the code has changed.
-        is_opaque = self._cls not in _SCALARS
-        return value if fits else notes.reject(value, self.name, is_doubtful=is_opaque)
+        # A class outside `_SCALARS` may be sent through a codec that the application has registered, possibly for a
+        # base class. Its decoder may return any type, so a mismatch does not prove that the code has changed.
+        may_have_codec = self._cls not in _SCALARS
+        return value if fits else notes.reject(value, self.name, is_doubtful=may_have_codec)
 
     def _reject(self, value: Any, notes: Notes) -> Any:
         """Record a mismatch. It is doubtful if the names agree: a module imported twice has each class twice."""
@@ -150,8 +155,10 @@ class Dataclass(Instance):
             raise ValueError(f"the object is not a valid `{self.name}`: {error}") from error
 
     def _field(self, name: str, value: Any, notes: Notes) -> Any:
+        """Restore one field. A mismatch raises an error here, which names the field."""
         if name not in self._fields:
             raise ValueError(f"`{self.name}` has no field `{name}`")
+        # The field gets empty notes, so that its own mismatch can be told from earlier ones. `add` merges them below.
         field_notes = notes.fresh()
         try:
             restored = self._fields[name].restore(value, field_notes)

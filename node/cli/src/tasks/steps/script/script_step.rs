@@ -1,8 +1,9 @@
 //! The requests of `tenure step` about the record of its step.
 //!
-//! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored. If it is not,
-//! that module records the undo command, runs `make`, and stores the outcome. Requests are repeated while the cluster
-//! does not respond.
+//! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored (`finished`).
+//! If it is not, that module records the undo command (`add_undo`), runs `make`, and stores the outcome (`store` or
+//! `store_failure`). Requests are repeated while the cluster does not respond, and also while it is full or too old for
+//! them.
 //!
 //! `scope` identifies the attempt in which the script runs: its task, its number and its fencing token. The functions
 //! `is_too_early`, `is_unknown_path` and `is_unknown_field` recognise the errors of a cluster that is too old for a
@@ -81,6 +82,8 @@ impl<'a> ScriptStep<'a> {
         (blame.fence, blame.name) = (self.scope.fence, self.name.to_owned());
         let request = BLAME.request(&self.scope.task, &blame);
         let limit = self.frame.timeout.or(Some(TIMEOUT_BEFORE_COMMAND));
+        // `request_with_retries` would wait for an old cluster to be upgraded, which a blame is not worth. So the first
+        // try uses only `reconnecting`, which repeats a request while the cluster does not respond.
         match reconnecting(limit, &self.frame.output, || self.cluster.fetch(request.clone())).await {
             // The replays of an older cluster run all failed steps again.
             Err(error) if is_too_early(&error) || is_unknown_path(&error) => Ok(()),
@@ -89,8 +92,8 @@ impl<'a> ScriptStep<'a> {
         }
     }
 
-    /// Reads the settings with which the task was submitted, for its undo task: the labels that it `needs`, and its
-    /// `order`, which is the payload of a command.
+    /// Reads the settings of the script's task that its undo task needs: the worker labels that the task requires
+    /// (`needs`), and, if the task is a command, its payload with the directory and the environment (`order`).
     pub(super) async fn declared(&self) -> Result<Declared, Diagnostic> {
         let id = self.scope.task.to_string();
         let found = self
@@ -126,6 +129,7 @@ impl<'a> ScriptStep<'a> {
                 ((whole.output, whole.output_encoding), whole.effects) = (shown(value), effects);
                 match self.request_with_retries(None, STORE.request(&self.scope.task, &whole)).await {
                     Ok(changed) => return Ok(changed.step),
+                    // These errors say nothing against the outcome, so it is not replaced with a failure.
                     Err(error) if error.code.is_retryable() || awaited_condition(&error).is_some() => {
                         return Err(unstored(error));
                     }
@@ -172,6 +176,7 @@ impl<'a> ScriptStep<'a> {
         let (begin, mut has_shown_note) = (Instant::now(), false);
         loop {
             let error = match reconnecting(timeout.or(limit), output, || self.cluster.fetch(request.clone())).await {
+                // An error is examined below, unless `--timeout` has passed.
                 Err(error) if timeout.is_none_or(|timeout| begin.elapsed() < timeout) => error,
                 response => return response,
             };

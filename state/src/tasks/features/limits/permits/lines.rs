@@ -9,9 +9,10 @@
 //! * `stalled`, if only some have, for example `database`. The task would block that line, so the module `several`
 //!   lets it wait in the line of `api` alone.
 //!
-//! When its turn comes there, the task returns to all its lines as a **collector**. The **front** of a line is usually
-//! just its first task. But if that task is a collector, the limit keeps one permit for it, and the second task is at
-//! the front, too, so that it can take any further permit.
+//! When its turn comes at `api`, the task returns to both lines as a **collector**, to collect a permit of each.
+//! Suppose that `database` is full at that moment. `api` then keeps one permit for the collector, but if it has more,
+//! the next task in its line should not have to wait. So the **front** of a line, which is usually just its first task,
+//! also includes the second task if the first is a collector.
 //!
 //! `accounts` counts the permits of each limit. A name without an account restricts nothing.
 
@@ -23,8 +24,8 @@ use super::permit_lines::LinePosition;
 use super::{PermitStage, Permits, recall};
 
 impl Permits {
-    /// Puts a task into the lines of its limits, unless it is parked because its job is full. The tasks that it
-    /// displaces from a front are checked again.
+    /// Puts a task into the lines of its limits, unless it is *parked*: its job may start no further task, so it waits
+    /// outside the lines. The tasks that it displaces from a front are checked again.
     pub(super) fn join_lines(&mut self, position: LinePosition) {
         let Some(task) = self.tasks.get(&position.task).filter(|task| task.stage != PermitStage::Parked).cloned()
         else {
@@ -76,8 +77,9 @@ impl Permits {
     /// Returns true if a task is at the front of a limit's line, and the limit has permits for it and for any task
     /// before it.
     pub(super) fn is_free_for(&self, name: &Arc<str>, position: LinePosition) -> bool {
-        let ahead = self.front(name).iter().position(|it| *it == Some(position));
-        ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
+        // This is 0 for the first task, 1 for the task behind a collector, and `None` for any other task.
+        let tasks_ahead = self.front(name).iter().position(|it| *it == Some(position));
+        tasks_ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
     }
 
     /// Returns true if a limit has a free permit that it does not keep for a collector.
@@ -85,7 +87,8 @@ impl Permits {
         self.accounts.get(name).is_none_or(|account| account.has_room_for(self.kept_for_collector(name) + 1))
     }
 
-    /// Returns the number of permits that a limit keeps for a collector.
+    /// Returns the number of permits that a limit keeps for a collector: one if its first task is a collector, or else
+    /// zero.
     pub(super) fn kept_for_collector(&self, name: &Arc<str>) -> u64 {
         first(&self.lines, name).is_some_and(|head| self.is_collector(head)).into()
     }
@@ -108,7 +111,7 @@ pub(super) fn line(
 ) -> impl DoubleEndedIterator<Item = LinePosition> {
     // The highest priority sorts first, so this range covers the whole line.
     let all = (name.clone(), LinePosition::before(i32::MAX))..=(name.clone(), LinePosition::after(i32::MIN));
-    index.range(all).map(|(_, place)| *place)
+    index.range(all).map(|(_, position)| *position)
 }
 
 /// Returns the first task in one of the lines.
