@@ -43,7 +43,7 @@ use crate::types::{Nanos, NodeId};
 pub struct Archiver<S> {
     node: NodeId,
     settings: ArchiveSettings,
-    /// The files that this node has.
+    /// The files that this node has. `copies.has(name)` is true only for a file without known damage.
     copies: LocalCopies<S>,
     /// Downloads missing files from other nodes.
     fetcher: Fetcher,
@@ -246,6 +246,8 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// Compares the files with the catalog, changes some of those that differ, and reports.
     fn review(&mut self, effects: &mut Effects) {
         let now = self.now;
+        // Plan the next review. Without a view, one is needed only to retry the listing of the disk. With a view,
+        // reviews are regular as long as any bundle exists. The work below may bring the next one forward.
         self.review_at = if self.copies.is_listed() { Nanos::NEVER } else { self.write_at };
         // The view is taken out so that the calls below can borrow `self`. It is put back at the end.
         let Some(view) = self.view.take() else { return };
@@ -267,8 +269,10 @@ impl<S: ArchiveDisk> Archiver<S> {
             None => {
                 // Notice files that were added or removed from outside, for example by an operator.
                 self.search_disk();
+                // Delete the files of removed bundles, and write the new and the outdated ones.
                 self.try_change(|copies| copies.remove_needless(Some(&view.catalog)));
                 self.update_files(&view.catalog);
+                // Report what the disk has and lacks, and begin to fetch the next missing file.
                 self.count_lacking(&view.catalog, effects);
                 self.report(&view, effects);
                 self.repair(&view, effects);
@@ -300,7 +304,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         // `lost_since` is `Some` for a file that the fetcher has found on no node.
         let postpones_new_files =
             self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
-        // The flag also stays set during the pause after a failed write.
+        // The flag is cleared once nothing is postponed, but not during the pause after a failed write.
         self.fills_gaps_first = postpones_new_files || (self.fills_gaps_first && !self.may_write());
 
         // Write the new files, and collect the outdated ones, whose number of tasks differs from their bundle.
@@ -359,6 +363,9 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// Tells the replica which files this node has, if that has changed. The report has two serial numbers: `written`
     /// covers the bundles that still wait for a quorum, and `complete` covers all bundles. Each begins at the last
     /// sealed bundle, and is lowered to just before the first such bundle that the node lacks.
+    ///
+    /// For example, if bundles 1 to 9 are sealed, and the node lacks the stored bundle 4 and the new bundle 9, then
+    /// `written` is 8 and `complete` is 3.
     fn report(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let (catalog, last) = (&view.catalog, view.catalog.sealed_through());
         // The report also proposes a size limit for old results, which is lower than the setting if the disk is small.

@@ -6,9 +6,12 @@
 //! appends without waiting. An append is *in flight* until it is acknowledged or counts as lost. The *base* of the
 //! leader's log is the last entry that it has discarded after a snapshot.
 //!
-//! Three fields describe what the leader has observed. `acked` shows that the follower responds, and supports the
-//! lease. `took` shows that its disk takes new entries. `acknowledged` is the highest value that `matched` has had,
-//! from which `lose_link` restores the committed part.
+//! Three fields with similar names describe what the leader has observed:
+//!
+//! * `acked` is a time. Any response advances it, even to a heartbeat, and the lease rests on it.
+//! * `took` is a time, too, but a response advances it only if it acknowledges new entries. It shows that the
+//!   follower's disk works.
+//! * `acknowledged` is an index, the highest value that `matched` has had. `lose_link` restores the committed part.
 //!
 //! # Invariants
 //!
@@ -147,9 +150,9 @@ impl FollowerProgress {
     /// A follower that needed a snapshot needs it no longer when it holds the entries up to the base. It may have got
     /// there with an older snapshot than the last one that was announced.
     ///
-    /// A probe ends only if the follower has answered it, or the earlier probe that it repeats. The response to a
-    /// heartbeat is not enough: it proves that the entries before the probe match, but not that the follower takes new
-    /// ones.
+    /// A probe ends when the follower has the entry that the probe carries. The response to a heartbeat proves only
+    /// that the entries before the probe match, and not that the follower takes new ones. That is enough only if no
+    /// probe is in flight.
     pub(super) fn note_matched(&mut self, index: Index, base: Index, now: Nanos) {
         // During a probe, `next` is the first entry that the probe carries.
         let (matches_before_probe, has_probed_entry) = (index.next() >= self.next, index >= self.next);
@@ -197,7 +200,8 @@ impl FollowerProgress {
         self.in_flight.is_empty()
     }
 
-    /// Returns true if so few appends are in flight that a new proposal should be sent immediately.
+    /// Returns true if so few appends are in flight that a new proposal should be sent immediately. This is
+    /// unrelated to `is_eager_for_commits`.
     pub(super) fn is_eager(&self) -> bool {
         self.pace == ReplicationMode::Replicate && self.in_flight.len() < EAGER_MAX
     }

@@ -6,8 +6,8 @@
 //! pending ends of sessions.
 //!
 //! An opening may not fit among the pending decisions, may be rejected, or may be overwritten by an older one that was
-//! still in flight. So `correct_offer` compares the two offers again at each report of the worker, and whenever the log
-//! changes the worker's session.
+//! still in flight. So `correct_offer` compares the two offers again whenever the worker *reports* (with a
+//! `Hello` or a renewal), and whenever the log changes the worker's session.
 //!
 //! The master also adds one part of its own to the recorded offer, `failing`, which reports the tasks that keep failing
 //! at this worker (`record_failing`). That part is ignored when offers are compared.
@@ -77,7 +77,7 @@ impl Master {
         let Some(session) = self.workers.get(&node).and_then(|worker| worker.session.as_ref()) else { return };
         // A large cluster multiplies the profile's time to live by a *stretch* factor. The factor of a cluster that is
         // a quarter larger is accepted, too, so the sessions stay as they are while the size fluctuates around a
-        // threshold.
+        // threshold. `stretch_of` returns the factor of a given time to live.
         let nodes = self.workers.nodes();
         let factor = |nodes| self.profile.stretch_of(self.node_ttl(nodes));
         let suits = (factor(nodes)..=factor(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
@@ -88,8 +88,11 @@ impl Master {
     }
 
     /// Updates `failing` in the recorded offers: sets it for each worker on which, or on whose GPUs, tasks keep
-    /// failing, and clears it for those that have recovered. The *scope* of such a report names the job or the tenant
-    /// of the tasks.
+    /// failing, and clears it for those that have recovered.
+    ///
+    /// For example, if the tasks of one job keep failing at n2, the offer of n2 gets such a *failure report*, so that
+    /// every node can show it. The report is stored in three fields: `failing` names the task type, and `failing_scope`
+    /// and `failing_submitter` narrow it down, here to that job.
     pub(super) fn record_failing(&mut self, now: Nanos, effects: &mut Effects) {
         // The flag is set whenever the master's records of failures may have changed. They are compared at most once
         // in each renewal interval.
@@ -99,13 +102,15 @@ impl Master {
         self.has_faults_to_note = false;
         self.note_faults_at = now + self.profile.renewal;
 
-        // Compare the current report about each worker with the one in its recorded offer.
+        // Compare the current failure report about each worker with the one in its recorded offer.
         let at = self.clock.time(now);
         let (mut reports, mut updates) = (self.faults.failing(at), Vec::new());
         let records_scopes = self.records_scopes();
         let should_record = |scope: &FailingScope| *scope != FailingScope::default() && records_scopes;
         for (&node, worker) in self.workers.iter() {
             let Some(session) = &worker.session else { continue };
+
+            // Split the report into the three fields. All are `None` if nothing fails at this worker.
             let report = reports.remove(&node);
             let failing_submitter = report.as_ref().and_then(|report| report.submitter.clone());
             let (failing, scope) = report.map(|report| (report.failing, report.scope)).unzip();

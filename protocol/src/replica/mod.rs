@@ -270,6 +270,7 @@ pub struct Replica {
     accepted: Option<(u64, Genesis)>,
     /// Checks the invariants of the cluster, such as one master per epoch.
     monitor: Monitor,
+    /// The durations of tasks that this node has measured as master.
     task_times: TaskTimes,
     /// The node's own snapshot, and the image that it receives.
     local_snapshots: LocalSnapshots,
@@ -288,6 +289,7 @@ pub struct Replica {
     raising: Raising,
     /// The nodes that this process has seen as voters while the cluster version was lower than `speaks`.
     upgrade_voters: BTreeSet<NodeId>,
+    /// The present date, and the progress of the work for schedules that depends on it.
     wall_clock: WallClock,
     /// The reason why the node's own snapshot cannot be read, until it is published.
     unreadable: Option<String>,
@@ -438,8 +440,11 @@ impl Replica {
             }
             Input::Image { from, message } => self.on_image(now, from, message, effects),
             Input::Archive { from, message } => self.on_archive(from, message),
+            // The store has finished some work on an image.
             Input::ImageDone(done) => self.on_image_done(now, done, effects),
+            // The other thread has applied a heavy entry.
             Input::Applied(applied) => self.on_applied(now, applied, effects),
+            // A cluster with this name has been seen, so this node must never bootstrap another one.
             Input::ClusterExists => self.founding.cluster_exists(),
             // An operator has ordered the bootstrap without these positions of the join list.
             Input::FoundWithout { places } => {
@@ -449,8 +454,10 @@ impl Replica {
                     founding.tick(now, leads, out);
                 });
             }
+            // A client's request, and the leader's response to a request that this node has forwarded.
             Input::Request { from, request } => self.on_request(now, from, request, effects),
             Input::Response(response) => self.on_response(response, effects),
+            // The master's decisions, and its request to renew the sessions of workers.
             Input::Propose { epoch, commands } => self.on_propose(epoch, commands, effects),
             Input::Renew { epoch, renewals } => self.renew_for_master(epoch, renewals),
             // The voters and learners change to `target`.
@@ -459,6 +466,7 @@ impl Replica {
                 self.step_consensus(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
             }
             Input::Transfer { to } => self.on_transfer(now, to, effects),
+            // This node is about to stop, so it should not become the leader.
             Input::Leave => self.consensus.leave(),
             // The master has stopped, so a leadership transfer can continue.
             Input::Surrendered { epoch } => self.step_consensus(now, consensus::Input::Surrendered { epoch }, effects),
@@ -480,6 +488,7 @@ impl Replica {
                 self.local_snapshots.link_up(now, node, effects);
             }
             Input::LinkDown { node } => self.on_link_down(now, node, effects),
+            // The last three inputs come from gossip.
             Input::Member { node, address, name, is_alive, is_ephemeral, is_observer } => {
                 self.known_nodes.note_member(
                     now,
@@ -622,11 +631,13 @@ impl Replica {
         self.snapshot_sender.tick(now, effects);
         self.frozen_states.tick(now);
         self.step_consensus(now, consensus::Input::Tick, effects);
-        // These decisions need the roster and the sessions of all committed entries.
+        // A leader moves the voters towards the roster, and raises the cluster version if all nodes support a newer
+        // one. These decisions need the roster and the sessions of all committed entries.
         if !self.consensus.is_applying_paused() {
             self.reconcile_voters(now, effects);
             self.raise_version(now, effects);
         }
+        // The nodes without the log are told regularly who the master is.
         self.repeat_announcement(now, effects);
         let leads = self.consensus.role() == Role::Leader;
         self.step_founding(now, effects, |founding, out| founding.tick(now, leads, out));
@@ -764,9 +775,11 @@ impl Replica {
         if role == Role::Leader {
             self.monitor.lead(epoch, self.node, effects);
             self.founding.lead(self.now);
+            // Measure anew for how long other nodes are silent, because the times of an earlier leadership are too old.
             self.known_nodes.begin();
         } else {
             self.task_times.end();
+            // Respond to the requests that have waited for this node as the leader.
             self.stop_leading(effects);
         }
         if leader != self.leader {

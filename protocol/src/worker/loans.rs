@@ -11,10 +11,11 @@
 //! idle, one parent after another becomes *overdue*, and then lends to any task until its attempt ends (D41). `Loans`
 //! tracks the loans, and decides when the next parent is overdue.
 //!
-//! `Stall` is a separate clock for parents that keep memory or devices while they wait (resource holders). The master
-//! admits a further such task only if it leaves a *margin* of those resources for their children. But a parent may be
-//! waiting for the very task that this rule delays. So the worker's offer reports a long wait, and the master then
-//! relaxes the rule (M14).
+//! `Stall` is a separate clock for parents that keep memory or devices while they wait (resource holders). Only slots
+//! are lent, so if such parents took all the memory, their children could never start. The master therefore admits a
+//! further resource holder only if it leaves a *margin* of those resources free. But a parent may be waiting for the
+//! very task that this rule delays. So the worker's offer reports a long wait, and the master then relaxes the rule
+//! (M14).
 //!
 //! # Invariants
 //!
@@ -63,7 +64,8 @@ pub(super) struct Stall {
 }
 
 impl Loans {
-    /// Records the loan of a running attempt.
+    /// Records the loan of a running attempt, which `fence` identifies. The loan is `None` while the handler works,
+    /// `ToChildren` while it waits for a task, and `ToAny` if its program has not said what it waits for.
     pub(super) fn set(&mut self, fence: Fence, depth: Depth, loan: Loan) {
         let is_parent = loan == Loan::ToChildren;
         // The lookup also adds a new parent to `ever_waited`, as not yet overdue.
@@ -154,8 +156,8 @@ impl Stall {
         (self.waited >= STALL_AFTER).then_some(self.resource_holders.len() as u32)
     }
 
-    /// Returns true if the resource holders have waited twice that long. The next one may then also borrow from tasks
-    /// of its own depth. This is independent of the overdue parents of `Loans`.
+    /// Returns true if the resource holders have waited twice that long. The next resource holder may then also take a
+    /// slot that a task of its own depth has lent. This is independent of the overdue parents of `Loans`.
     pub(super) fn is_overdue(&self) -> bool {
         self.waited >= STALL_AFTER * 2
     }
@@ -169,6 +171,7 @@ fn set_member<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
     }
 }
 
+/// Returns the number of attempts in a set, but at most `LENT_MAX`.
 fn count<T>(lenders: &BTreeSet<T>) -> u32 {
     lenders.len().min(LENT_MAX as usize) as u32
 }

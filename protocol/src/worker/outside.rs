@@ -3,7 +3,8 @@
 //! An external worker is a program that fetches tasks over HTTP, such as a Python process. It cannot talk to the
 //! master, so the node runs a [`Worker`] on its behalf, and gives the program a lease.
 //!
-//! 1. The program registers. The node gets a session for it, and passes its attempts on (`intake`, `handout`).
+//! 1. The program registers. The node gets a session for it, and passes its attempts on (see the child
+//!    modules `intake` and `handout`).
 //! 2. The program sends heartbeats. Each response lets it run its attempts for its time to live, counted from the
 //!    request. The node responds only while the session lasts longer than that.
 //! 3. If the node does not respond, the program moves to another one, and names the attempts that it has. They keep
@@ -142,7 +143,8 @@ pub(super) struct OutsideWorker {
     program: Program,
     /// The end of the program's lease at the latest. `None` after it has passed.
     lease_end: Option<Nanos>,
-    /// The latest end of a lease from the former node. That node renews it until it learns of the move.
+    /// After a move, the time until which the program may still hold a lease from its former node, because that node
+    /// renews the lease until it learns of the move. `lease_end` is never set to an earlier time than this.
     former_lease: Nanos,
     /// The last heartbeat that waits for a renewal of the session.
     unanswered: Option<u64>,
@@ -168,12 +170,13 @@ impl OutsideWorker {
         // `beside` creates a second `Worker` on this node.
         let mut machine = node_worker
             .beside(Config { incarnation: address.moves, offer, gpu_ids, ..node_worker.config().clone() }, now);
+        // The first deadline is the time to live of the whole session, which is the program's lease plus a margin.
         let lease_end = now + program.session_ttl(profile);
         let former_lease = if moved.is_some() { lease_end } else { now };
         let (had_session, mut started) = (moved.is_some(), Effects::new());
         if let Some(moved) = moved {
-            // Until the master confirms the session, assume an end just short of a full lease. So no heartbeat is
-            // answered before that confirmation.
+            // The session's real end is unknown until the master confirms the move. `step` answers a heartbeat only if
+            // the session lasts for a full lease, so an end one nanosecond short of that makes every heartbeat wait.
             machine.adopt(moved, now + shortened(program.ttl) - Duration::from_nanos(1), &mut started);
         }
         let worker =
@@ -195,9 +198,9 @@ impl OutsideWorker {
 
         // The program's lease has just run out.
         if self.lease_end.take_if(|lease_end| *lease_end <= now).is_some() {
-            // Without a master, the node answers no heartbeat, so the silence says nothing about the program. If it has
-            // attempts that survive outages, end the worker here without handing them back, so that the program can
-            // move with them.
+            // The program may not be to blame. Without a master, the session is not renewed, and once it no longer
+            // covers a lease, the node cannot answer heartbeats. If the program has attempts that survive outages
+            // (`has_survivors`), end the worker here without handing them back, so that the program can move with them.
             let could_answer = self.machine.session_end().is_some_and(|end| now + shortened(self.program.ttl) <= end);
             if !could_answer && self.program.can_move && self.machine.has_survivors() {
                 return false;

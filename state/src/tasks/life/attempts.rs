@@ -50,7 +50,7 @@ use crate::{
 pub(super) enum Ender {
     /// The worker has reported its outcome, so the handler has returned.
     Worker,
-    /// The cluster has taken the attempt from its worker.
+    /// The cluster has taken the attempt from its worker. The status says whether the handler may still be running.
     Cluster(ProcessStatus),
 }
 
@@ -117,6 +117,7 @@ impl Tasks {
         let record = self.records.open(attempt.task, unpacked)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;
+        // The fate of the new attempt begins as `Held`.
         record.remember(number, fence);
         record.note(since, number, HistoryEvent::Assigned(node));
         // A paused workflow stops being paused when it gets a new attempt.
@@ -153,6 +154,7 @@ impl Tasks {
         if !may_end_it {
             return Err(stale_attempt_refusal(&record));
         }
+        // `process_after` decides whether the handler counts as still running, so that the task must wait for its stop.
         self.take_back(id, grant, cause, self.process_after(id, cause), step);
         Ok(())
     }
@@ -284,8 +286,10 @@ impl Tasks {
         let is_overdue = self.plans.is_overdue(id, step.time);
         let record = self.records.open(id, None).expect("the caller has found it");
         record.set_fate(grant.fence, AttemptVerdict::Judged);
-        // A result that cannot be stored fails the task without a retry, because another attempt would produce the same
-        // result.
+
+        // A success, a suspension and a decline return from inside this match. All other cases are failures, for which
+        // it yields the error message, whether a retry is allowed, and the output to keep. A result that cannot be
+        // stored allows no retry, because another attempt would produce the same result.
         let (message, retry, output) = match outcome {
             _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
             Outcome::Done { output, effects } => {
@@ -309,6 +313,7 @@ impl Tasks {
                     Err(why) => (kept_text(&why), false, Bytes::new()),
                 }
             }
+            // An at-most-once task gets no further attempt in which it could resume.
             Outcome::Suspended(suspension) if record.spec().delivery == Delivery::AtMostOnce => {
                 (kept_text(suspension.failure()), false, Bytes::new())
             }
@@ -322,6 +327,8 @@ impl Tasks {
                 (kept_text(message), *retry, output.slice(..output.len().min(room)))
             }
         };
+
+        // Record the failure. `kept_line` and `kept_text` shorten a message to the size that is stored.
         record.note(step.time, grant.number, HistoryEvent::Failed(kept_line(&message)));
         if let (Outcome::Faulted { cause, .. }, false) = (outcome, is_overdue) {
             self.reports.note_failure(id, *cause);
@@ -450,6 +457,7 @@ impl Tasks {
         let by_worker = ender == Ender::Worker;
         // In version 3, workers do not confirm that an attempt has stopped, so the task waits for a fixed time instead.
         let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+
         if let Some(grant) = grant {
             // If the handler may still run, the attempt enters `self.stopping` until it is known to have stopped.
             self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);
@@ -461,6 +469,8 @@ impl Tasks {
         self.retire_keys(id, step.time);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+
+        // Start the tasks that follow from the outcome.
         if has_result {
             // Signals that are still queued start the next task with the same key.
             self.pass_on_signals(id, step);
@@ -472,7 +482,9 @@ impl Tasks {
             // Submit the task's failure hook, if it has one.
             self.report_death(id, step);
         }
-        // Undo tasks must not start while the attempt may still run. They are submitted when it has stopped.
+
+        // The rest concerns undo tasks, which must not start while the attempt may still run. In that case they are
+        // submitted when it has stopped.
         if self.stopping.has(id) {
             return;
         }

@@ -4,6 +4,19 @@ The *description* of a task, usually called ``new``, is the dictionary that is s
 how it is submitted: alone, in a job, by a schedule, as an undo task or as a failure hook. ``adapt`` recognises the task
 objects of other frameworks.
 
+For ``submit(add, 1, 2, retries=5)``, ``pop_first`` and ``pop_options`` separate the function and the option from the
+arguments, and ``call_of`` makes a ``Call`` of the rest. ``describe`` then returns a dictionary such as
+``{"kind": "add", "payload_text": "[1, 2]", "retries": 5, ...}``, whose first two fields come from ``resolve``.
+
+The input must stay plain JSON that workers in any language can read, but JSON alone is ambiguous: ``f(1, 2)`` and
+``f([1, 2])`` both give ``[1, 2]``. Further facts for a Python worker therefore travel in two other places:
+
+* *Marks* are white space around the JSON, which other workers ignore. They say how many arguments there are.
+* A task header lists the names of the arguments. It may end with a *seal*, which has facts about the call and the
+  checksum of the input that they apply to.
+
+Marks change the input's bytes, so the header is preferred where those bytes identify a task, as they do in a job.
+
 *Hook* has two meanings here. A *failure hook* (``Hook``, ``on_failure``) is a task that the cluster submits after a
 failure. A *submit hook* is a callback in this process: ``SUBMIT_HOOKS`` run before a task is sent, and
 ``SUBMITTED_HOOKS`` after the cluster has recorded it.
@@ -40,7 +53,9 @@ def describe(
 
     ``options`` override the decorator's options, but the headers and resources of both are merged. A single task always
     gets an idempotency key, so that the request can be retried. The cluster distinguishes the tasks of schedules and
-    jobs by a time or a number. If the call wraps the user's call, submit hooks get the arguments of ``shown``.
+    jobs by a time or a number.
+
+    ``shown`` is the user's own call, if ``call`` wraps its arguments, as for a Django task. Submit hooks see that call.
     """
     new, from_decorator = resolve(call, nodes, way)
     explicit = given(options)
@@ -53,6 +68,7 @@ def describe(
         new["once_key"] = f"{new['kind'][:400]}#auto-{os.urandom(16).hex()}"
     if way == "on_failure":
         explicit["on_failure"] = None  # A failure hook cannot have a hook, even if its decorator names one.
+    # `with_header` adds the header about the arguments, which `resolve` has put into `new`, to the user's headers.
     fields = sent_fields({**merged(from_decorator, explicit), "headers": with_header(headers, new)})
     # With `queue`, the cluster accepts the task even if no worker for its type is running yet.
     new = {**new, "queue": True, **fields}
@@ -116,15 +132,15 @@ def _fields_by_name(kind: str, call: Call[Any], way: Way | None) -> dict[str, An
     """
     text = arguments.encode(call.args, call.kwargs)
     text = with_sorted_sets(text) if way in _COMPARED_WAYS else text
-    # `encode` appends white space that tells `f([1, 2])` from `f(1, 2)`. Without it, the worker may take a single list
-    # as the list of its arguments.
+    # `encode` appends marks that tell `f([1, 2])` from `f(1, 2)`. They are removed here, so the worker may take a
+    # single list as the list of its arguments.
     text = text.rstrip() if call.args else text
     new = {"kind": kind, "payload_text": text}
     if way is None or isinstance(call, Shorthand) or len(call.args) != 1 or not text.startswith("["):
         return new
-    # The only argument is a list, which the worker must not split. A *seal* tells it so: an entry in a header with the
-    # input's checksum, placed after the one argument. Keeping the white space would do that too, but would change the
-    # bytes that identify a task.
+    # The only argument is a list, which the worker must not split. The marks would tell it so, but would change the
+    # bytes that identify a task. So the header gets a seal instead. It lists one unnamed argument, and the seal after
+    # it, at position 1. `None` says that the caller knows the task only by its name, and not its annotations.
     return {**new, "headers": headers_for(kind, {}, seal_for(text.encode(), None), seal_place=1)}
 
 
@@ -136,8 +152,8 @@ def _input_fields(kind: str, input: Input, way: Way | None) -> dict[str, Any]:
     if way is None:
         text, headers = input.text, headers_for(kind, input.names)
     else:
-        # `sent` may add white space, which carries facts for the worker. A job identifies its tasks by their bytes, so
-        # its inputs get none.
+        # `sent` returns the text with its marks, and the header. A job identifies its tasks by their bytes, so its
+        # inputs get no further marks.
         text, headers = input.sent(kind, keeps_bytes=way == "job")
     new = {"kind": kind, "payload_text": text}
     return {**new, "headers": headers} if headers else new
@@ -178,6 +194,7 @@ def pop_options(
     warning. ``on_failure`` stays, because its value decides: see ``pop_hook``.
     """
     options = {name: named[name] for name in named if name in known.__annotations__ and name != "on_failure"}
+    # If `kind` is a `functools.partial`, look at the function inside it. `bound` has the partial's named arguments.
     kind, args, bound = flattened(kind, args, {})
     if function := task_of(kind):
         for name in [name for name in options if name not in bound]:

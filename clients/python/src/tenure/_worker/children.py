@@ -54,7 +54,7 @@ class Child:
 
     def __init__(self, our_socket: socket.socket, listener: Listener) -> None:
         #: False until :meth:`admit`. The child gets no message before that, so its process does not import the
-        #: application yet.
+        #: application yet. The pool delays that while an earlier child still has one of this child's GPUs.
         self.is_admitted = False
         #: Set when the pool closes. No other child will get this child's resources, so its end need not wait for
         #: programs that have survived SIGKILL, such as the programs of another user.
@@ -62,6 +62,8 @@ class Child:
         self._channel = Channel(our_socket)
         our_socket.setblocking(False)  # On macOS, `send` ignores MSG_DONTWAIT.
         self._listener = listener
+        #: Guards the two buffers below, and the non-blocking write in `send`. The thread that writes the backlog may
+        #: wait for the socket, so it holds the channel's own lock (`_channel.sending`) instead.
         self._sending = threading.Lock()
         #: The messages that will be sent together with the next ones.
         self._staged = bytearray()
@@ -175,8 +177,8 @@ class ChildThread(Child):
 class ChildProcess(Child):
     """Runs functions in a new interpreter. A fork would copy the threads' locks, and is not safe on macOS.
 
-    ``env`` has the variables for the resources of its attempts. ``limits`` are defaults for the threads of libraries,
-    which apply unless the user or the resources have set that number.
+    ``env`` has the environment variables for the resources of its attempts. ``limits`` has default variables, such as
+    ``OMP_NUM_THREADS``, that limit the threads of libraries. They apply unless the user or ``env`` has set that number.
     """
 
     def __init__(
@@ -260,11 +262,12 @@ class ChildProcess(Child):
         """Wait until the process and its survivors have ended. A survivor that stays for long is reported."""
         notice = threading.Timer(SURVIVOR_TIME, self._report_survivor, [janitor])
 
-        def kill() -> None:
+        def kill_descendants() -> None:
             notice.start()
             janitor.finish()
 
-        self._tied.wait(kill)
+        # `wait` calls this function as soon as the process itself has exited.
+        self._tied.wait(kill_descendants)
         while janitor.survivor() and not self.is_last.is_set():
             self.is_last.wait(SURVIVOR_PAUSE)
         notice.cancel()
@@ -284,7 +287,9 @@ def _killed(number: int) -> str:
     return f"was killed by signal {name}" + (", perhaps for lack of memory" if number == signal.SIGKILL else "")
 
 
-#: The files of the application must not hide modules of Python while this package is imported.
+#: The code with which a child starts. Its arguments are the directory that contains this package, and the descriptor of
+#: its socket. It removes the current directory (an empty entry) from `sys.path`, so that the files of the application
+#: do not hide modules of Python while this package is imported.
 _PROGRAM = (
     "import sys; sys.path[:] = [sys.argv[1], *filter(None, sys.path)]; "
     "from tenure._worker.child_main import main; main(int(sys.argv[2]))"

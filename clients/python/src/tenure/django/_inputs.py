@@ -6,6 +6,10 @@ Django, and passes only the *bare* argument ``7``. The worker must accept both. 
 ``Parameters``, the class that encodes and decodes the arguments of any task function. ``parameters_of`` returns the
 ordinary ``Parameters`` of a Django task's function, and ``envelope_in`` returns the envelope if the arguments are one.
 
+At the caller, the base class's ``write`` builds the input, and calls ``_encode`` for its JSON. At the worker,
+``decode`` returns the arguments. It needs ``_unmarked`` for JSON that this package has not written, where ``[1, 2]``
+could be one argument or two. ``bare_input`` is the caller's side for bare arguments.
+
 The functions after the class check values against the function's annotations:
 
 * The caller (``sent_arguments``) sends *claims* with the arguments, which list the values that do not match its own
@@ -78,6 +82,7 @@ class Inputs(Parameters):
         if not is_from_code(payload, header):
             # This raises an error if a parameter that is annotated as a scalar would get a JSON object.
             parameters_of(self._task).refuse_objects(args, kwargs)
+        # Bare arguments have no envelope for their claims, so `Origin` reads them from the header or the white space.
         if (claims := Origin.of(payload, header).claims) is not None:
             # This only checks the arguments, and raises an error if one is invalid.
             received_arguments(self._task, args, kwargs, claims)
@@ -86,10 +91,13 @@ class Inputs(Parameters):
     def _names_arguments(self, value: Any) -> bool:
         """Return true if a JSON object stands for named arguments, and not for the single argument of the function.
 
-        That is so if its keys name parameters, or if the function cannot be called with one argument. There are two
-        exceptions. The ``Failure`` for a hook is always one argument, even if a parameter has the name of one of its
-        keys, such as ``error``. And for a function with only one parameter, an object with further keys is one
-        argument.
+        For ``def send(to, subject)``, the input ``{"to": "ann", "subject": "hi"}`` has named arguments. In general:
+
+        * The ``Failure`` that a failure hook receives is always one argument, even if a parameter has the name of one
+          of its keys, such as ``error``.
+        * If the function has one parameter, the object has named arguments if that name is its only key. If it has
+          several, one key that names a parameter is enough.
+        * The object also has named arguments if the function cannot be called with a single argument.
         """
         if not isinstance(value, dict) or not value or value.keys() >= Failure.__required_keys__:
             return False
@@ -152,7 +160,9 @@ class _Unfit(Exception):
 def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[Any, bool]:
     """Return the form in which a value is sent, and true if the value matches its annotation.
 
-    The form is Django's plain JSON. If the annotation could not restore the value from that, it is ``Exact``.
+    The form is normally Django's plain JSON. It is the value wrapped in ``Exact``, which keeps its types, in two cases:
+    the ordinary check (``expected.sent``) has already chosen that, or the value matches the annotation and Django's
+    JSON of it does not.
     """
     # `plain` is Django's own conversion to JSON. `expected` is the annotation of the value.
     plain, remarks_before = interface_of(task).plain(value), len(remarks)
@@ -171,6 +181,7 @@ def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[
 def misfit(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | None:
     """Return the reason if the function of a task certainly cannot take these arguments."""
     try:
+        # `None` stands for the context, which Django passes as the first argument to a task that asks for it.
         _parameters_with_context(task.func).check([None, *args] if task.takes_context else args, kwargs)
     except TypeError as error:
         return str(error)
@@ -184,7 +195,8 @@ def bare_input(call: Call[Any]) -> Input:
         raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
     args, kwargs, claims = sent_arguments(task, call.args, call.kwargs)
     # `MARK` is white space after the JSON, which shows the worker that this package has written the input. The claims
-    # may travel in a header, which stores them at `free_place`, an argument position that the call does not use.
+    # may travel in the header that lists the names of the arguments. They take the position `free_place` in that list,
+    # which must be after the last argument, so that an older worker does not take them for an argument's name.
     return Input(_as_call(args, kwargs), ending=MARK, claims=claims, names={}, free_place=max(len(args), 1))
 
 

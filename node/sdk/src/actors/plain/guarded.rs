@@ -31,7 +31,7 @@ pub(in crate::actors) type Make<A> = Arc<dyn Fn(ActorCx) -> (A, <A as Actor>::Ar
 /// The actor. It keeps the session alive, so the next instance starts only after this one is dropped.
 pub(in crate::actors) struct GuardedActor<A> {
     actor: A,
-    /// The session with which this node hosts the actor type.
+    /// This node as a member of the set of the actor type's hosts: its session, and its connection to the host's code.
     member: HostSession,
     cx: ActorCx,
     life: Arc<ActorLifecycle>,
@@ -75,8 +75,10 @@ impl<A> GuardedActor<A> {
         is_post_stop: bool,
         callback: impl Future<Output = GuardedOutcome<T>>,
     ) -> GuardedOutcome<T> {
+        // A callback has begun once it has passed a check of the session. `post_stop` counts as begun from the start.
         let has_begun = AtomicBool::new(is_post_stop);
-        // The exception for a shutdown of the whole cluster, which the comment on this function describes.
+        // This is the exception for a shutdown of the whole cluster. The token `no_quorum` is cancelled when this node
+        // is leaving, and so many voters have left that the cluster cannot respond.
         let is_exempt = || has_begun.load(Ordering::Relaxed) && self.member.signals.no_quorum.is_cancelled();
         let HostSession { kind, session, .. } = &self.member;
         // The lock is held during the callback, so a reader of the failure waits until the callback has ended.
@@ -90,6 +92,7 @@ impl<A> GuardedActor<A> {
                 session.check_validity(has_claim_ended).inspect(|_| has_begun.store(true, Ordering::Relaxed));
             validity.or_else(|lost| if is_exempt() { Ok(Duration::from_secs(1)) } else { Err(lost) })
         };
+        // This resolves when the session is lost, but never for an exempt callback.
         let lost = || async {
             let why = session.lost().await;
             if is_exempt() { std::future::pending().await } else { why }

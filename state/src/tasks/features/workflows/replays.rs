@@ -101,6 +101,9 @@ impl Tasks {
     }
 
     /// Returns the jobs with the former children that the replay of a task would continue, by the names of their steps.
+    ///
+    /// This and the next function predict a replay in which no step is chosen to run again or to be kept. That is the
+    /// meaning of the arguments `|_| false` and `&[]` of `kept_steps`.
     pub(super) fn continued_by_replay(&self, task: TaskId) -> BTreeMap<String, JobId> {
         if self.version < Version::V11 || !self.workflows.has_steps(task) || !self.has_failed(task) {
             return BTreeMap::new();
@@ -125,7 +128,12 @@ impl Tasks {
     }
 
     /// Returns a predicate for the steps of a task whose work was not undone, but which its replay runs again.
+    ///
+    /// Responses mark such steps, because their side effects would happen twice. Suppose that a task ran `charge`,
+    /// which has an undo task, then `send_mail`, which has none, and then failed. The charge is refunded, so the replay
+    /// repeats everything from `charge` on, and the mail is sent again. The predicate is true for `send_mail`.
     pub(super) fn repeated_by_replay(&self, task: TaskId) -> impl Fn(&StepRecord) -> bool {
+        // Only a task that has finished without a result has undone steps.
         let has_failed = self.has_failed(task);
         let steps = self.workflows.steps_after(task, "").take_while(|_| has_failed);
         let first_undone_position =
@@ -135,14 +143,18 @@ impl Tasks {
             // Before cluster version 10, a replay inherits no steps at all if one was undone.
             let follows_undone =
                 first_undone_position.is_some_and(|first| step.position() > first || self.version < Version::V10);
-            let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
-            // A step without a value is *in doubt* if it may have done its work all the same: its tries have failed in
-            // a way that allows a retry, such as a timeout, or it was interrupted. Once any step is undone, all steps
-            // get new keys, so another system would repeat the work of an interrupted step even if it came earlier.
+
+            // The first case is a step without a value that may have done its work all the same (*in doubt*):
+            // * Its tries have failed in a way that allows a retry, such as a timeout.
+            // * It was interrupted. That counts even before the undone step: all steps get new keys, so another system
+            //   would not recognise the repetition as a duplicate.
             let has_used_up_tries = follows_undone && step.tries > 0 && step.is_failure();
             let is_in_doubt =
                 !step.has_undo && (has_used_up_tries || (first_undone_position.is_some() && step.is_interrupted()));
-            // A queued signal returns to the queue, so its wait gets it again.
+
+            // The second case is a step after the undone one that has certainly done work, itself or in its children.
+            // A wait that has taken a queued signal loses nothing, because that signal returns to the queue.
+            let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
             let has_work =
                 || step.queued_as.is_none() && (self.workflows.has_lasting_work(task, step) || is_half_done());
             is_in_doubt || (follows_undone && has_work())
@@ -280,10 +292,14 @@ impl Tasks {
 
     /// Returns the steps that the replay of a task inherits, in their order.
     ///
-    /// This first drops the step that matches `is_first_repeated` and the later ones, except for those that are
-    /// `also_kept`. Of the remaining steps, it keeps the values and the failures that decided a branch, and reopens the
-    /// interrupted steps and those whose children can be continued. Finally, it drops the waits that repeated children
-    /// have won, the timers that have lost to a repeated step, and the signals whose waits were dropped.
+    /// It starts with all steps of the original, and narrows them down in four passes:
+    ///
+    /// 1. Drop the first step that matches `is_first_repeated` and all later ones, except for those that the operator
+    ///    has named in `also_kept`.
+    /// 2. Keep the values and the handled failures. Reopen the interrupted steps, and those whose children can be
+    ///    continued. Drop the rest, which run again.
+    /// 3. Drop the waits and timers whose race was won by a step that runs again.
+    /// 4. Drop the signals that only a dropped wait had taken.
     fn kept_steps(
         &self,
         original: &Record,
@@ -292,9 +308,9 @@ impl Tasks {
     ) -> Vec<StoredStep> {
         let mut steps: Vec<_> = self.workflows.steps_after(original.id(), "").map(|it| StoredStep::clone(it)).collect();
         steps.order_by_key(|stored| stored.record.position());
-        let followed = self.followed_steps(&steps);
+        let continued_after = self.followed_steps(&steps);
 
-        // Drop the first repeated step and the later ones, with the exceptions in `stays`.
+        // Pass 1. Drop the first repeated step and the later ones, with the exceptions in `stays`.
         if let Some(first) = steps.iter().position(|stored| is_first_repeated(&stored.record)) {
             let is_kept_by_operator =
                 |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(original.id(), step);
@@ -302,19 +318,19 @@ impl Tasks {
             let last_kept_position =
                 later.iter().map(|it| &it.record).rfind(|step| is_kept_by_operator(step)).map(StepRecord::position);
             let is_patch_before_kept = |step: &StepRecord| step.is_patch && Some(step.position()) < last_kept_position;
-            // A signal stays if no attempt has reached it.
+            // A step that no attempt has reached is a signal that has arrived early. The replay still needs it.
             let stays =
                 |step: &StepRecord| !step.was_reached() || is_kept_by_operator(step) || is_patch_before_kept(step);
             steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
 
-        // Each remaining step keeps its outcome, is reopened, or is dropped.
+        // Pass 2. Each remaining step keeps its outcome, is reopened, or is dropped.
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
         // A *decision* is a step after whose outcome the task continued, and which the last attempt has not blamed for
-        // its failure.
+        // its failure. An example is the error of `pay_by_card`, after which the code chose `send_invoice`.
         let is_decision = |step: &StepRecord| {
             // A step without an attempt was inherited, so an earlier task continued after it.
-            let was_followed = followed.contains(&step.number) || step.attempt == 0;
+            let was_followed = continued_after.contains(&step.number) || step.attempt == 0;
             keeps_decisions && was_followed && step.blamed_by != Some(original.attempts)
         };
         let keeps_outcome = |step: &StepRecord| match (&step.outcome, &step.children) {
@@ -328,6 +344,7 @@ impl Tasks {
                     also_kept.contains(&step.name) && self.children_to_continue(original.id(), step).is_some();
                 let needs_no_rerun =
                     || *failed == 0 || (is_decision(step) && !is_named && !self.jobs.is_cut_short(*job));
+                // The outcomes of the children are in their job, so that job must still belong to the original.
                 self.jobs.owner(*job) == Some(original.id()) && needs_no_rerun()
             }
             // An elapsed sleep stays. An error or a timeout stays only if it has decided a branch.
@@ -346,7 +363,8 @@ impl Tasks {
             is_outcome_kept || is_reopened
         });
 
-        // A race whose winner is repeated is decided again, so drop its wait and the timers that have lost it.
+        // Pass 3. A race whose winner is repeated is decided again, so drop its wait and the timers that have lost it.
+        // `ended_names` has the steps that keep their outcomes, so any other step counts as repeated.
         let ended_steps = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
         let mut ended_names = BTreeSet::from_iter(ended_steps.map(|step| step.name.clone()));
         let waits_to_drop = self.waits_to_decide_again(original.id(), &ended_names, is_decision);
@@ -356,8 +374,8 @@ impl Tasks {
             !waits_to_drop.contains(&stored.record.name) && !timers_to_drop.contains(&stored.record.name)
         });
 
-        // A signal may have won the race of a wait (`taken_by`). It is dropped with that wait, unless an attempt has
-        // reached the signal itself.
+        // Pass 4. A signal may have won the race of a wait (`taken_by`). It is dropped with that wait, unless an
+        // attempt has reached the signal itself.
         let remaining_names = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
         let lacks_its_wait =
             |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !remaining_names.contains(wait));
@@ -367,6 +385,9 @@ impl Tasks {
 
     /// Returns the names of the waits that a replay drops, because it repeats the children that have won them. Such a
     /// wait would otherwise ignore its other sources. `ended` has the steps whose outcomes the replay would inherit.
+    ///
+    /// Suppose that a task waits for the first of its child `build` and the signal `abort`. The child fails, which wins
+    /// the race, and the task fails. The replay runs `build` again, and must listen for `abort` again meanwhile.
     ///
     /// A wait keeps its winner if the task has built on that decision: it has handled the failure of the children, or
     /// another inherited wait was won by one of the losers, which would now win this wait immediately.
@@ -388,6 +409,7 @@ impl Tasks {
             .filter_map(|wait| Some((wait, find(wait.winner.as_ref()?)?)))
             .filter(|(wait, winner)| wait.queued_as.is_none() && winner.is_ended_source())
             .collect();
+        // The winners that keep their outcomes. If one is also a source of another wait, it would win that wait anew.
         let kept_winners: BTreeSet<&String> =
             won.iter().map(|(_, winner)| &winner.name).filter(|name| ended.contains(*name)).collect();
         let is_repeated = |step: &StepRecord| step.kind == StepKind::Children && !ended.contains(&step.name);
@@ -401,6 +423,10 @@ impl Tasks {
 
     /// Returns the numbers of the steps after whose end the task may have continued with another step. `steps` is
     /// sorted by position.
+    ///
+    /// The state cannot see whether the code has caught a step's error, so it infers that from the times. If `b` began
+    /// after `a` had failed, the code has handled that failure, and `a` is *followed*. If `b` began earlier, the two
+    /// merely ran concurrently.
     fn followed_steps(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
         // The loop goes backwards. Among the steps after the current one, `last_begin` is the latest start, and
         // `last_value_order` is the highest `end_order` at which the code of a step has returned a value.

@@ -78,7 +78,8 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         check_name(name)?;
-        // A signal that is not queued is stored as the step with its name. It may go to the task's replay instead.
+        // There are two ways to send a signal. `Send` appends it to a queue, whereas a *plain* `Signal` is stored as
+        // the step with its name. If the task has been replayed, a plain signal may go to its last replay instead.
         let task =
             if let StepAction::Signal(value) = action { self.tasks.receiver_of_plain(task, name, value) } else { task };
 
@@ -137,8 +138,11 @@ impl State {
             }
             // A client queues one of many signals with this name.
             StepAction::Send { id, value } => return tasks.send(target, id, value, step).map(|()| Answer::Ok),
+            // The attempt submits a part of the step's children.
             StepAction::Children { fence, part } => tasks.add_children(target, *fence, part, step),
+            // A client sends the one signal with this name.
             StepAction::Signal(value) => tasks.signal(target, value, step),
+            // The attempt takes back a wait that its code has cancelled or no longer reaches.
             StepAction::Withdraw { fence, is_cancelled, requeued_as } => {
                 tasks.withdraw(target, *fence, (*is_cancelled, requeued_as.as_deref()), step)
             }
@@ -150,7 +154,7 @@ impl State {
 
         // Respond with the step as the action has left it.
         let stored = tasks.workflows.step(task, name).or_else(|| tasks.workflows.step(task, &unread_wait_name?));
-        let view = tasks.view_of_step(task, stored.ok_or(Refused::NotFound)?, true);
+        let view = tasks.view_of_step(task, stored.ok_or(Refused::NotFound)?, /* with_value */ true);
         Ok(Answer::Step(Box::new(StepRecord { is_draining, ..view })))
     }
 
@@ -192,7 +196,7 @@ impl Tasks {
         self.check_step_undo(target, by)?;
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put_with_undo(target.task, stored, Some(by));
-        self.note_step_change(target.task, false);
+        self.note_step_change(target.task, /* is_progress */ false);
         Ok(())
     }
 
@@ -239,7 +243,7 @@ impl Tasks {
         self.workflows.put(target.task, stored);
         // Numbers the step in the order in which the steps end, so that later attempts see the same order.
         self.assign_end_order(target.task, target.name);
-        self.note_step_change(target.task, true);
+        self.note_step_change(target.task, /* is_progress */ true);
         Ok(())
     }
 
@@ -254,7 +258,7 @@ impl Tasks {
         stored.record.blamed_by = Some(attempt);
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
-        self.note_step_change(target.task, false);
+        self.note_step_change(target.task, /* is_progress */ false);
         Ok(())
     }
 
@@ -269,8 +273,9 @@ impl Tasks {
         };
         if self.version >= Version::V9 {
             // The step got its number when the client's request created it, which is too early. `reached_after` records
-            // where it belongs: after the steps that exist at this moment, and after other steps that were reached
-            // late. Its parts are the current number of steps, and a rank among the steps that were reached late.
+            // where it belongs: after the steps that exist at this moment. For example, a signal that was stored as
+            // step 2 and is reached when the task has five steps gets (5, 0). The second part orders such steps among
+            // themselves, so the next one gets the rank 1.
             let last = self.workflows.steps_after(target.task, "").filter_map(|it| it.record.reached_after).max();
             let rank = last.map_or(0, |(_, rank)| rank.saturating_add(1));
             record.reached_after = Some((self.workflows.size(target.task).steps, rank));
