@@ -147,7 +147,7 @@ class Acquisition(Generic[C]):
     async def __aenter__(self) -> C:
         # A nested block would wait for its own outer block. `is_work_of` is true in the asyncio task that has opened
         # the block, and in work that runs on its behalf or under the protection of what it holds.
-        # `self._held` is an `async` wrapper, and its own attribute `_held` is the blocking object that it wraps.
+        # `self._held` is an `async` wrapper, and its own `_held` is the guard or session that its release ends.
         if self._held is not None and is_work_of(self._task, getattr(self._held, "_held", None)):
             raise RuntimeError("this task is already in a block of this request, which cannot be entered twice")
         held = await self
