@@ -56,22 +56,26 @@ fn main() -> ExitCode {
         return code;
     }
 
-    // Parse the command line.
-    // A node starts faster if only the definition of its own verb is built.
+    // Build the definition of the command line. A node starts faster if only the definition of its own verb is built.
     let is_node_verb = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
     let command = if is_node_verb { CommandLine::<NodeVerb>::command() } else { Cli::command() };
+    // The arguments decide whether the help is the short or the full one.
     let help_length = help::HelpLength::from_arguments(std::env::args_os());
-    // `forgiving` allows negative numbers and `~` in values. `arguments` normalises lists and expands short forms.
+    // `forgiving` allows negative numbers and `~` in values.
     let mut command = help_length.apply(words::forgiving(command));
-    let mut words = words::arguments(&command, std::env::args_os());
-    let settings = config::EffectiveSettings::load(&command, &words);
+
+    // Parse the arguments, after normalising their lists and expanding short forms.
+    let mut arguments = words::arguments(&command, std::env::args_os());
+    // An error in the settings is reported further down, once the format of the output is known.
+    let settings = config::EffectiveSettings::load(&command, &arguments);
     if let Ok(settings) = &settings {
         // The values from a node's configuration file are added as flags.
-        settings.complete(&mut words);
+        settings.complete(&mut arguments);
     }
-    let matches = command.try_get_matches_from_mut(&words);
+    let matches = command.try_get_matches_from_mut(&arguments);
     // A user who submits a task with `--timeout` and does not wait for it has probably meant `--attempt-timeout`.
-    let is_timeout_mistaken = matches.as_ref().is_ok_and(|matches| timeouts::is_mistaken(&command, matches, &words));
+    let is_timeout_mistaken =
+        matches.as_ref().is_ok_and(|matches| timeouts::is_mistaken(&command, matches, &arguments));
     let parsed = matches
         .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command)));
     let cli = match parsed {
@@ -97,7 +101,7 @@ fn main() -> ExitCode {
         memory::return_freed();
     }
     // After `--`, a last argument such as `-` is a plain value, and does not mean stdin.
-    let is_last_literal = words::is_last_literal(&words);
+    let is_last_literal = words::is_last_literal(&arguments);
     let Global { format, nodes, timeout, stale, color, ascii, quiet, credentials } = cli.global;
     let output = Output::new(format, color, ascii, quiet).stale(stale);
     if is_timeout_mistaken {

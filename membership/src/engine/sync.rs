@@ -5,24 +5,34 @@
 //! time with a random member, and with an absent node, which heals a partition in seconds. The same message is the
 //! first one to a *seed*, a node from the join list, of which only the address is known.
 //!
-//! A short table is sent whole. A longer one is divided into *parts*, and a node first sends a *digest*, a summary by
-//! which the receiver finds the parts that differ (see `digest`). Only those parts are sent, or all parts to a node
-//! that joins. A member is *active* if it is alive or suspected, and *absent* if it is down or has left. The parts lack
-//! the absent members: a node reports those when another node lists them as active.
-//!
-//! Three timers begin an exchange: `rejoin`, `sync_with_active` and `sync_with_absent`. Suppose that node A joins
-//! through the seed B:
+//! Suppose that node A joins through the seed B:
 //!
 //! 1. A *greets* B: it asks for B's table, and sends its own short one (`greet`).
 //! 2. B handles that in `on_sync`. It adds A's entries to its table (`merge`), and sends its own entries (`answer`).
 //! 3. A merges these entries in the same way. An entry has only the version of a member's *tags*, the facts that the
 //!    member publishes about itself, so A then asks for the tags that it lacks (`ask_for_newer_tags`).
 //!
-//! Tags, leave messages and the current master travel beside the table as *items*.
+//! The file begins with the three timers that start an exchange: `rejoin`, `sync_with_active` and `sync_with_absent`.
+//! The handlers of messages follow, and then the functions that send.
 //!
-//! Changes of a member go through foca, the SWIM library, which has a second, smaller table whose entries are called
-//! *rows*. After each change, `process_foca_changes` updates our table from it. A node that was declared down comes
-//! back by *renewing* its identity: it joins again under a greater one.
+//! # The table
+//!
+//! The table is `self.peers`. A member is *active* if it is alive or suspected, and *absent* if it is down or has left.
+//! A member that was declared down comes back by *renewing* its identity: it joins again under a greater one. Its
+//! `generation` is the counter that it increases to refute a mere suspicion.
+//!
+//! foca, the SWIM library, decides about the states of members, and has a second, smaller table whose entries are
+//! called *rows*. So a received entry is not written to our table directly. It is passed to foca as a row (`apply`),
+//! and `process_foca_changes` then updates our table from foca's decisions.
+//!
+//! Tags, leave messages and the current master travel beside the table as *items*, which `self.broadcasts` stores.
+//!
+//! # Large clusters
+//!
+//! A short table is sent whole. A longer one is divided into *parts*, and a node first sends a *digest*, a summary by
+//! which the receiver finds the parts that differ (see `digest`). Only those parts are sent, or all parts to a node
+//! that joins. The parts lack the absent members: a node reports those when another node lists them as active. A
+//! cluster is *large* (`is_large`) if this node knows at least 16 active members.
 //!
 //! # Invariants
 //!
@@ -54,7 +64,7 @@ impl Engine {
             return;
         }
         self.rejoin_at = now + self.jitter(self.timing.rejoin);
-        // Greet a few members, whether they are down or are being probed, and a few seeds.
+        // Greet a few seeds, and a few members that are down or that this node probes (its neighbours).
         let mut known = self.unreachable();
         known.extend(self.neighbour_peers().map(|peer| peer.id.addr));
         let mut targets = known.into_iter().sample(&mut self.rng, REJOINS_PER_ROUND);
@@ -90,7 +100,6 @@ impl Engine {
         let mut targets = self.unreachable();
         targets.extend(self.seeds.iter().copied().filter(|seed| self.member_at(*seed).is_none()));
         let Some(&target) = targets.choose(&mut self.rng) else { return };
-        // A cluster is *large* if this node knows at least 16 active members.
         if self.is_large() {
             // An active member may have taken the address. It would answer every greeting with its whole table.
             self.send_digest(target, effects);
@@ -103,8 +112,8 @@ impl Engine {
         }
     }
 
-    /// Returns the addresses of the members that were most recently declared down. The *holders*, the members that
-    /// store the log, have a list of their own.
+    /// Returns the addresses of the members that were most recently declared down. The absent members that store the
+    /// log are in a separate list, `Absence::Holder`.
     fn unreachable(&self) -> Vec<SocketAddr> {
         [Absence::Holder, Absence::Down]
             .into_iter()
@@ -163,7 +172,11 @@ impl Engine {
             return;
         }
         // foca renews the identity when it is told that this node is down. `count` only records a failure of that call.
-        let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(identity)), true, &mut self.outbox);
+        let outcome = self.foca.apply_many(
+            std::iter::once(foca::Member::down(identity)),
+            /* gossip */ true,
+            &mut self.outbox,
+        );
         self.count(outcome);
         self.process_foca_changes(now, effects);
         self.greet(from, effects);
@@ -191,9 +204,8 @@ impl Engine {
     /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut GossipEffects) {
         // A message with several items is the response to a request for tags. Such tags are not news, and a large
-        // cluster has too many to gossip. `queue_item` does not gossip the tags of members without the log once the
-        // gossip queue has `TAGS_BACKLOG` items. To get that effect, this pretends that the queue is at least that
-        // long.
+        // cluster has too many to gossip. The second argument of `queue_item` is the length of the gossip queue. From a
+        // length of `TAGS_BACKLOG` on, it gossips only the tags of members with the log. So pass at least that length.
         let min_backlog = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
         for item in items {
             self.queue_item(item, self.foca.custom_broadcast_backlog().max(min_backlog));
@@ -209,7 +221,8 @@ impl Engine {
             self.on_duplicate(now, effects);
         }
         if own.id == me && own.state != EntryState::Alive {
-            let outcome = self.foca.apply_many(std::iter::once(foca_row(own)), true, &mut self.outbox);
+            let outcome =
+                self.foca.apply_many(std::iter::once(foca_row(own)), /* gossip */ true, &mut self.outbox);
             self.count(outcome);
             self.process_foca_changes(now, effects);
         }
@@ -223,7 +236,8 @@ impl Engine {
         self.load(sync.from.node);
         self.apply([foca::Member::new(sync.from, sync.generation, State::Alive)], !self.is_congested());
 
-        // Collect the reports about other members that `admit` allows to be passed to foca.
+        // Collect the reports about other members. `admit` decides whether foca gets a report, and loads the member
+        // into foca's table if so.
         let mut rows = Vec::new();
         for entry in sync.entries.iter().filter(|entry| entry.id.node != me && entry.id.node != sync.from.node) {
             // An *unwelcome* identity may come from a copy of a data directory, so its leave message is ignored.
@@ -275,7 +289,7 @@ impl Engine {
         if let Some(peer) = self.peers.get(entry.id.node) {
             return (!peer.is_active() && *peer.id >= entry.id).then(|| self.entry(peer));
         }
-        // A member that was removed from the table has left a *tombstone*.
+        // A member that was removed from the table has left a *tombstone*, a small record of its last identity.
         let tombstone = self.broadcasts.lock().tombstones.covering(&entry.id)?;
         let has_left = tombstone.has_left && tombstone.incarnation == entry.id.incarnation;
         Some(Entry { state: if has_left { EntryState::Left } else { EntryState::Down }, tags_version: 0, ..*entry })
@@ -302,18 +316,25 @@ impl Engine {
         self.send_entries(to, entries, /* wants_reply */ true, effects);
     }
 
-    /// Sends the table to `node`, which has sent `theirs`. The members with the log come first, with their tags.
+    /// Sends the table to `node`, which has sent the entries `theirs`. The members with the log come first, with their
+    /// tags.
     fn answer(&mut self, node: NodeId, to: SocketAddr, theirs: &[Entry], effects: &mut GossipEffects) {
-        // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on forever.
-        let mut holders: Vec<&MemberRecord> =
+        // Select the members with the log, the active ones first. Only a node that has seen a member active introduces
+        // it. Otherwise newcomers would pass a dead one on forever.
+        let mut log_holders: Vec<&MemberRecord> =
             self.peers.holders().filter(|peer| peer.was_active && peer.id.node != node).collect();
-        holders.order_by_key(|peer| !peer.is_active());
-        holders.truncate(WANTED_MAX);
-        let is_missing = |node: &NodeId| !theirs.iter().any(|entry| entry.id.node == *node && entry.tags_version > 0);
-        let missing: Vec<NodeId> = holders.iter().map(|peer| peer.id.node).filter(is_missing).collect();
-        let first: Vec<Entry> = self.peers.get(node).into_iter().chain(holders).map(|peer| self.entry(peer)).collect();
-        // Send the tags that the node lacks, as if it had asked for them.
-        self.on_want_tags(&missing, to, effects);
+        log_holders.order_by_key(|peer| !peer.is_active());
+        log_holders.truncate(WANTED_MAX);
+
+        // The node lacks the tags of a member unless it has sent an entry with a version of them.
+        let lacks_tags = |node: &NodeId| !theirs.iter().any(|entry| entry.id.node == *node && entry.tags_version > 0);
+        let missing_tags: Vec<NodeId> = log_holders.iter().map(|peer| peer.id.node).filter(lacks_tags).collect();
+        // A long table may be sent only in part, but it always begins with the node's own entry and these members.
+        let first: Vec<Entry> =
+            self.peers.get(node).into_iter().chain(log_holders).map(|peer| self.entry(peer)).collect();
+
+        // Send the missing tags as if the node had asked for them, and then the table.
+        self.on_want_tags(&missing_tags, to, effects);
         if self.is_table_short() {
             self.send_entries(to, self.all_entries(), /* wants_reply */ false, effects);
         } else {
@@ -368,6 +389,7 @@ impl Engine {
             entries: Vec::new(),
         };
         let items = self.own_items();
+        // Each item also takes up to 3 bytes for its length.
         let mut room = MAX_BODY - HEAD - items.iter().map(|item| item.len() + 3).sum::<usize>();
         let mut chunks = vec![Sync { items, ..empty.clone() }];
         for entry in entries {

@@ -1,21 +1,26 @@
 //! Placement: one pass over the ready tasks that chooses a worker for as many of them as possible.
 //!
 //! The master calls [`place`] when a task may be able to start, for example because a slot has become free. The result
-//! is a [`PlacementPlan`] with the grants to propose. The main loop repeats three steps:
+//! is a [`PlacementPlan`] with the grants to propose.
 //!
-//! 1. Take the next task from `PlacementOrder`. It merges one queue for each *task class*, a set of ready tasks that
-//!    can be treated alike. Among *rivals*, which are tasks of different submitters or tenants, it uses `FairShares`
-//!    (the usage of each rival in this pass) and `FairTurns` (whose turn it is, remembered across passes).
-//! 2. Find a worker with a [`WorkerSearch`]. It looks at `Candidates`: the workers that may get tasks, less what this
-//!    pass has granted. `candidates.jobs` counts how many more members each job may start; these are the job's
-//!    *places*.
-//! 3. Grant the task. If it has found no worker, *close* its queue, which then yields no more tasks in this pass.
+//! Suppose that 10,000 `resize` tasks and one `train` task are ready. Tasks that can be treated alike form a *task
+//! class* with one queue, so there are two queues here. Each queue has a *search*, which finds the workers for its
+//! tasks. Queues that can use the same workers share a search, and refer to it by its number. The main loop repeats
+//! three steps:
+//!
+//! 1. Take the next task from `order`, which merges the queues by priority and fairness. Fairness matters among
+//!    *rivals*, which are tasks of different submitters or tenants. `shares` has the usage of each rival, and `turns`
+//!    remembers across passes whose turn it is.
+//! 2. Ask the task's search for a worker. It looks at `candidates`: the workers that may get tasks, less what this pass
+//!    has granted. `candidates.jobs` counts how many more members each job may start; these are the job's *places*.
+//! 3. Grant the task. If it has found no worker, the other 9,999 would find none either. So *close* its search, and the
+//!    queues with that search yield no more tasks in this pass.
 //!
 //! Resources complicate that loop. Suppose that a task with 8 CPUs finds no worker, and a later task with 1 CPU would
 //! fit. If such tasks always overtook the large one, it would starve. So `Overtaking` remembers the large task, and
 //! gives it an *earmark* at the worker that the small task has picked. The earmark *collects* that worker's resources
-//! as they become free. Another task may still *backfill*: it may use these resources if it does not delay the large
-//! task.
+//! as they become free. Another task may still *backfill*: it may use these resources if its time limit ends so soon
+//! that it does not delay the large task.
 //!
 //! The other entry points follow `place` in this file:
 //!
@@ -94,7 +99,8 @@ impl TaskPlacement {
         let ClusterView { live_tasks, now, .. } = candidates.cluster_view();
         let time_limit = live_tasks.time_limit(task, priority, requirements);
         if !requirements.resources.is_empty() {
-            // Count the resources against the worker's earmarks, until the task's time limit ends.
+            // `spare` tracks what the worker's earmarks leave for other tasks. Count the resources against it, until
+            // the task's time limit ends.
             candidates.examine(node).spare.book((time_limit.map(|limit| now + limit), &requirements.resources));
         }
         Self { task, requirements: requirements.clone(), time_limit, node, session, gpus }
@@ -138,22 +144,21 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
     let (mut order, mut overtaking) = (PlacementOrder::with_capacity(queues.len()), Overtaking::default());
     for (class, search_number, tasks) in queues {
         order.add(class, search_number, tasks, turns);
-        // Reading the next task of a queue costs a search. If no worker is free, that is useful only for a task that
-        // could make an earmark.
+        // Reading a queue takes time. If none of its workers is free, that is useful only for tasks with resources,
+        // which could make an earmark.
         if class.requirements.resources.is_empty() && !searches.has_room(search_number, &mut candidates) {
             order.close(search_number);
         }
     }
 
-    // Take the tasks in their order. A task gets a worker unless it would overtake a larger task there, which then
-    // earmarks that worker. If a task finds no worker, its queue is closed, unless a later task with a shorter time
-    // limit may still fit.
+    // The main loop: take the tasks in their order, and find a worker for each.
     let mut shares = FairShares::new(cluster);
     while placements.len() < limit
         && candidates.has_room()
         && let Some(mut next) = order.next(turns, &shares)
     {
-        // The job may start only a few more members, and these places are reserved for its larger ones.
+        // Skip the task if its job may start only a few more members, and these places are reserved for larger ones. To
+        // close a search, both the order and the list of searches must be told.
         if overtaking.is_job_taken(next, &candidates) {
             order.close(next.search);
             searches.close(next.search);
@@ -161,7 +166,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
         }
 
         // Whether a task may backfill at a worker depends on its time limit, so its search must know that limit.
-        // `may_cover` is false if certainly no worker has enough resources to lend.
+        // `may_cover` is false if it is certain that no worker has enough spare resources for the task.
         let may_backfill = cluster.live_tasks.has_time_limits()
             && !next.class.requirements.resources.is_empty()
             && candidates.may_cover(next.class.requirements);
@@ -179,8 +184,8 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
         let mut chosen_worker = pick_worker(&mut candidates);
         let first_pick_succeeded = chosen_worker.is_some();
         while chosen_worker.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
-            // Every few grants, it is the turn of the oldest task, whatever its priority. `count` advances towards that
-            // turn, or past it. Here the turn is used up by an earmark instead of a grant.
+            // Every few grants, it is the turn of the oldest task, whatever its priority. If that turn has come, the
+            // earmark uses it up, as a grant would.
             if order.has_mixed_priorities() && turns.is_for_the_oldest() {
                 turns.count();
             }
@@ -195,7 +200,8 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 next.priority,
                 next.class.requirements,
             ));
-            // Update the accounts that decide the order of the remaining tasks.
+            // Update the accounts that decide the order of the remaining tasks: the usage of the task's tenant, the
+            // number of grants until the oldest task's turn, and the tenant that was served last.
             if order.has_rivals() {
                 shares.take(next.class.requirements);
             }
@@ -206,12 +212,13 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 turns.take(next.class.requirements);
             }
         } else {
-            // Remember this task, so that it makes an earmark if a smaller one tries to overtake it. Only the first
-            // task of a search that finds no worker may do so.
+            // The task has found no worker. `pass` remembers it, so that it makes an earmark if a smaller task tries to
+            // overtake it. Only the first such task of a search may do so, and `has_skipped` is true if there was one.
             if !order.has_skipped(next.search) {
                 overtaking.pass(next);
             }
-            // Skip to the next task of this queue with a shorter time limit, or give up on the queue.
+            // A later task of this queue may still backfill if it has a shorter time limit, so skip to that task.
+            // Otherwise give up on the search.
             if may_backfill && candidates.jobs.has(next.class.requirements.job) {
                 order.skip(next, cluster.live_tasks);
             } else {
@@ -236,6 +243,7 @@ fn pick<'a, R: Iterator<Item = &'a Requirements>>(
     candidates: &mut Candidates<'_>,
 ) -> Option<NodeId> {
     let node = search.pick(candidates)?;
+    // The search returns a busy worker, one without a free slot, only for prefetching.
     if !candidates.is_busy(node) || may_prefetch(task, node, rivals(), candidates) {
         return Some(node);
     }
@@ -262,6 +270,7 @@ fn ready_queues<'a>(
     candidates: &mut Candidates<'a>,
     turns: &mut FairTurns,
 ) -> (Vec<ReadyQueue<'a>>, WorkerSearches<'a>) {
+    // There may be more tenants than one pass can visit, so successive passes take them in rotation.
     // Look up only the task classes that the workers with room could run, beginning at the tenant at which the previous
     // pass has stopped.
     let ready = candidates.cluster_view().live_tasks.ready(&candidates.sample_offers(), turns.begin());
@@ -271,16 +280,15 @@ fn ready_queues<'a>(
     // The task classes of tenants with otherwise equal requirements are adjacent, and a pass visits only a limited
     // number of such tenants. `previous` is the task class before the current one.
     let (mut previous, mut tenants_in_a_row): (Option<TaskClassRef<'_>>, usize) = (None, 0);
-    // `last_visited_tenants` has the last visited tenant of each list that may have more tenants than one placement
-    // visits. The next placement continues there.
+    // `last_visited_tenants` gets the tenant at which such a group of adjacent classes has reached that limit. The next
+    // pass continues there.
     let (mut last_visited_tenants, mut has_seen_returned) = (Vec::new(), false);
     for (class, tasks) in ready {
         // Count the tenants, to find the one at which this pass stops.
         let is_like_previous = previous.is_some_and(|previous| previous.requirements.is_like(class.requirements));
         let is_same_tenant =
             || previous.is_some_and(|previous| previous.requirements.tenant == class.requirements.tenant);
-        // The tasks that have had an attempt (`Returned`) form a separate list, which can have too many tenants of its
-        // own.
+        // The tasks that have had an attempt (`Returned`) come in a separate list, so the count starts again there.
         let is_new_list = !has_seen_returned && matches!(tasks, ReadyTasks::Returned(_));
         has_seen_returned |= is_new_list;
         tenants_in_a_row =
@@ -316,7 +324,7 @@ pub(super) fn place_earmarked(cluster: ClusterView<'_>, limit: usize) -> Vec<Tas
     let collected: BTreeMap<_, _> = cluster.workers.collected().map(|(node, task)| (task.id, (node, task))).collect();
     let mut candidates = Candidates::new(cluster);
     // No suspect is placed here, but the workers that are reserved for suspects get nothing.
-    isolate(cluster, &mut candidates, 0);
+    isolate(cluster, &mut candidates, /* limit */ 0);
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, priority, requirements })| {
         let may_start = cluster.live_tasks.is_ready(task) && candidates.jobs.has(requirements.job);
         (may_start && candidates.admit(&PlacementRequest::collecting(*id, requirements, &candidates), node).is_ok())
@@ -334,7 +342,7 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
         return placements;
     }
     // No suspect is placed here, but the workers that are reserved for suspects get nothing.
-    isolate(cluster, &mut candidates, 0);
+    isolate(cluster, &mut candidates, /* limit */ 0);
     // A worker whose slots are divided among task types gets no task at submission.
     candidates.skips_shared = true;
 
@@ -346,7 +354,8 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
         if cluster.live_tasks.has_ready(requirements) || cluster.live_tasks.pauses().is_paused(&requirements.kind) {
             continue;
         }
-        // Tasks share a search if the same workers suit them, which includes the failures that they must avoid.
+        // Tasks share a search if the same workers suit them. That also depends on the recorded failures of such tasks
+        // (`blamed`), and on whether a task has a retry left: on its last try, it avoids workers that may be faulty.
         let search_key =
             (&requirements.kind, &requirements.labels, requirements.is_last_try, cluster.faults.blamed(requirements));
         let search = searches
@@ -366,8 +375,8 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
     placements
 }
 
-/// Places suspects, each on a worker where nothing else starts meanwhile. With a `limit` of zero, it only closes the
-/// workers that are needed for trials.
+/// Places suspects, each on a worker where nothing else starts meanwhile. With a `limit` of zero, it only *closes* the
+/// workers that are needed for trials, which means that they get no new tasks in this pass.
 ///
 /// A suspect was running when workers died, but so were other tasks. If the next worker dies soon after the suspect
 /// began, and everything else has run there for a while, the suspect is the cause. So it waits for a worker on which
@@ -382,7 +391,7 @@ pub(super) fn isolate<'a>(
     if cluster.live_tasks.suspects().is_empty() {
         return placements;
     }
-    // The number of workers that may still be *closed*, which means that they get no new tasks.
+    // The number of workers that may still be closed.
     let mut workers_to_close = count_workers_for_suspects(cluster).div_ceil(2);
     let mut on_trial = BTreeSet::new();
     // First, protect the trials that are already running.
@@ -400,8 +409,8 @@ pub(super) fn isolate<'a>(
         // The worker gets no other suspect for the whole trial.
         let trial_for = |span| Trial { suspect: item.task.id, until: Some(since + span) };
         candidates.close_to_suspects(node, trial_for(trial_length));
-        // It is closed to all other tasks for at most `TIMEOUT`. If the trial is longer, other tasks may then start
-        // there, because they will soon have run long enough to be ruled out as the cause.
+        // It is closed to all other tasks for at most `TIMEOUT` (30 s). If the trial is longer, other tasks may then
+        // start there, because they will soon have run long enough to be ruled out as the cause.
         if workers_to_close > 0 && since + trial_length.min(TIMEOUT) > cluster.now {
             workers_to_close -= 1;
             candidates.close(node, trial_for(trial_length.min(TIMEOUT)));
@@ -410,6 +419,7 @@ pub(super) fn isolate<'a>(
     // Then close a worker for each waiting suspect, and place the suspect if nothing has just begun there.
     for (class, ranks) in cluster.live_tasks.isolated() {
         let Some(mut search) = WorkerSearch::new(class.to_ref(), candidates) else { continue };
+        // `ranks` has the sort keys of the class's tasks, in the order in which they are placed.
         for &(Reverse(priority), _, task) in ranks {
             let may_start = workers_to_close > 0 && candidates.jobs.has(search.job());
             let Some(node) = search.least_loaded(candidates).filter(|_| may_start) else { break };
@@ -428,6 +438,7 @@ pub(super) fn isolate<'a>(
 /// Returns an upper bound of the number of workers that one suspect could use, judging by the oldest suspects.
 fn count_workers_for_suspects(cluster: ClusterView<'_>) -> usize {
     let suspects = cluster.live_tasks.suspects().iter().filter_map(|&task| cluster.live_tasks.item(task));
+    // `narrowest` returns the smallest indexed group of workers that contains all suitable ones.
     let count = |task| Some(cluster.workers.offers().narrowest(&Requirements::of(task))?.size());
     suspects.filter_map(|item| count(&item.task.spec)).take(SUSPECTS_SAMPLED).max().unwrap_or(0)
 }

@@ -1,22 +1,26 @@
 //! The session of ractor_cluster that carries one link.
 //!
 //! ractor_cluster is the library that carries our messages between processes. Its *session* is the actor that serves
-//! one connection, and is unrelated to Tenure's sessions. It starts after our own *hello*, in which both sides identify
-//! themselves. A `NodeServer` is the library's actor that normally accepts connections and starts their sessions.
-//!
-//! We start each [`NodeSession`] ourselves, with a registrar of its own, and do not run a `NodeServer`, for three
-//! reasons. Its listener cannot be turned off and would accept connections without a hello. It chooses between sessions
-//! by name, so a half-open session can block its successor. And its single mailbox delays handshakes. The hello has
-//! already decided which link stays.
+//! one connection, and is unrelated to Tenure's sessions. We need only one remote actor on each side: the *gateway*,
+//! which receives the frames of all peers. The session represents the peer's gateway by a local actor, its *mirror*.
 //!
 //! By default, a session exports every serializable actor and every process group of the process as soon as it is
-//! authenticated. Just before that, it asks its registrar if it may continue. Our registrar never responds to this
-//! request. [`PrivateSession`] cancels the step that waits for the response, and has the session announce only the
-//! gateway. The cancelled step would also have started the session's pings, so the monitor of the link sends its own.
+//! authenticated, and the library has no option against that. This file prevents it by interrupting the handshake:
 //!
-//! The *registrar* is an actor that takes the place of the `NodeServer` for one session. The *gateway* is the actor
-//! that receives the frames of all peers, and a *mirror* is the local actor that stands for a peer's gateway (see
-//! `gateway.rs`).
+//! 1. Our own *hello* has identified both sides. `LinkSession::open` then starts the library's [`NodeSession`], wrapped
+//!    in a [`PrivateSession`], and a `Registrar`, the actor to which the session reports.
+//! 2. During the authentication, the session asks whether another connection exists (`CheckSession`). The registrar
+//!    says no.
+//! 3. The session reports that it is authenticated, and asks again, just before it would export everything. The
+//!    registrar never responds to this second request, and notifies `authenticated` instead.
+//! 4. `PrivateSession::handle` cancels the step that waits for the response, and has the session announce only the
+//!    gateway. That step would also have started the session's pings, so the monitor of the link sends its own.
+//! 5. When the peer's announcement has created the mirror, the link is up (`look_for_mirror`).
+//!
+//! The registrar takes the place of the library's `NodeServer`, which normally accepts connections and starts their
+//! sessions. We do not run one, for three reasons. Its listener cannot be turned off and would accept connections
+//! without a hello. It chooses between sessions by name, so a half-open session can block its successor, although the
+//! hello has already decided which link stays. And its single mailbox delays handshakes.
 //!
 //! # Invariants
 //!
@@ -61,6 +65,7 @@ pub(super) struct SessionArguments<'a> {
 /// A [`NodeSession`] that announces only the gateway.
 struct PrivateSession {
     inner: NodeSession,
+    /// Notified by the registrar when the session has been authenticated.
     authenticated: Arc<Notify>,
     our_gateway: ActorCell,
     our_name: String,
@@ -138,12 +143,14 @@ impl PrivateSession {
 
     /// Brings the link up (`raise`) if the session has created the mirror of the peer's gateway.
     fn look_for_mirror(&self, myself: &ActorRef<NodeSessionMessage>) {
+        // The mirror is the session's only child with a remote id.
         let Some(mirror) = myself.get_children().into_iter().find(|child| !child.get_id().is_local()) else { return };
         self.peer.mirror.get_or_init(|| mirror);
         self.fatal.catch("the start of a link", || self.link.raise());
         // A peer that takes no messages of applications runs an earlier release.
         if !self.peer.takes_application() {
-            // Releases up to 0.9.0 wait for the end of our announcements, or else for our first envelope.
+            // Releases up to 0.9.0 wait for the end of our announcements, or else for our first envelope. `nudge` sends
+            // one without a message.
             self.link.nudge();
         }
     }
@@ -208,9 +215,11 @@ impl Actor for Registrar {
 
     async fn handle(&self, _: ActorRef<Self::Msg>, message: Self::Msg, handshake: &mut Handshake) -> SessionOutcome {
         match message {
+            // Step 2 in the module comment.
             NodeServerMessage::CheckSession { reply, .. } if matches!(handshake, Handshake::Running) => {
                 let _ = reply.send(SessionCheckReply::NoOtherConnection);
             }
+            // Step 3: the request after the authentication stays unanswered.
             NodeServerMessage::CheckSession { reply, .. } => *handshake = Handshake::Unanswered { _port: reply },
             NodeServerMessage::ConnectionAuthenticated(_) => {
                 *handshake = Handshake::Authenticated;

@@ -120,6 +120,7 @@ class TaskFunction(Generic[P, R_co]):
         self._warn_if_displaced()
 
     def _set_function(self, function: Callable[P, R_co]) -> None:
+        """Set the function that this task calls: the marked one, or the wrapper of the decorators above it."""
         self.function = function
         self._parameters = Parameters(function)
         self._is_async = inspect.iscoroutinefunction(function)
@@ -203,7 +204,9 @@ class TaskFunction(Generic[P, R_co]):
     def _as_defined(self) -> TaskFunction[Any, Any]:
         """Return this task with the decorators that stand above it in its module."""
         outer = self._in_module()
-        return self._within(outer) if outer is not self and self in wrapped_by(outer, TaskFunction) else self
+        # `wrapped_by` yields the tasks inside a wrapper. The name may also have been reused for something unrelated.
+        is_wrapped = outer is not self and self in wrapped_by(outer, TaskFunction)
+        return self._within(outer) if is_wrapped else self
 
     def _in_module(self) -> Any:
         """Return the object that has this function's name in its module, or ``None``."""
@@ -225,13 +228,15 @@ class TaskFunction(Generic[P, R_co]):
         ``nodes`` has the addresses of the cluster, and serves only to identify it.
         """
         self._warn_if_displaced()
+        # A worker of this process runs this very function, so it is known to be the one that the task type means.
         if self._owns_kind:
             return
         # Submitting two functions under one default name is an error. With an explicit name it is not, because one
         # function may be a stub of the other.
         if not self._has_chosen_kind:
             first = _SUBMITTED.setdefault((nodes, self.kind), self._origin)
-            if first.is_namesake(self._origin):
+            # `first` is the first function that this process has submitted to the cluster under this task type.
+            if first.is_in_other_module(self._origin):
                 raise _same_kind(self.kind, first, self._origin)
         # Another function that is merely defined with this task type causes a warning.
         for other in filter(self._origin.is_rival, tuple(_DEFINED.get(self.kind, {}).values())):
@@ -249,6 +254,7 @@ class TaskFunction(Generic[P, R_co]):
                 )
 
     def _differs_from(self, other: TaskFunction[Any, Any]) -> bool:
+        """Return true unless the two tasks have the same code, or are one function that was imported twice."""
         return not is_same_code(self._marked, other._marked) and not self._origin.is_same(other._origin)
 
     def _arguments(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
@@ -440,9 +446,10 @@ class _Origin:
 
     def is_rival(self, other: _Origin) -> bool:
         """Return true if two different functions compete for a task type: their modules, classes or names differ."""
-        return self.is_namesake(other) or (self.name != other.name and self.has_path and other.has_path)
+        # A function with the same module and name is only a redefinition, as in a notebook.
+        return self.is_in_other_module(other) or (self.name != other.name and self.has_path and other.has_path)
 
-    def is_namesake(self, other: _Origin) -> bool:
+    def is_in_other_module(self, other: _Origin) -> bool:
         """Return true if the other function is in another module, and so is no version of this one."""
         return self.module != other.module and self.file != other.file
 

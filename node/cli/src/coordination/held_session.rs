@@ -5,6 +5,9 @@
 //! the command in time. A `GuardPolicy` says how long before the expiry work must stop: `SESSION` has no margin, and
 //! `COMMAND` leaves 100 ms for the kill. The *lease* is the time for which a response guarantees the session.
 //!
+//! If a node on this machine has opened the session, it also *watches* this process, and ends the session as soon as
+//! the process is killed. The lock is then free without a wait for the expiry.
+//!
 //! # Invariants
 //!
 //! * The end of the session is counted from the time at which a renewal was sent, by a clock that also runs while the
@@ -97,8 +100,11 @@ impl HeldSession {
         let opened = reply.answer()?;
         let ttl = Duration::from_millis(opened.ttl_ms);
         let mut end = end_of_lease(&reply, opened.valid_for_ms);
+        // Bind the client to the cluster that has responded. A restored cluster may give the same id to another
+        // session.
         let (any_cluster, cluster) = (cluster.clone(), cluster.clone().bound_to(&reply));
-        // A slow commit has used up much of the first lease. A renewal needs no disk.
+        // If a slow commit has used up much of the first lease, renew it immediately. That is faster, because a renewal
+        // needs no disk.
         if reply.age() > ttl / 4
             && let Ok(renewed) = cluster.send(sessions::RENEW.at(&opened.session)).await
         {
@@ -314,6 +320,7 @@ async fn renew(
     // first half of the time to live. A command gets SIGTERM only in the last third, so unresponsive nodes do not stop
     // it.
     let interval = if purpose == SessionPurpose::Primitives { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
+    // `within` limits the time of one renewal, and `patient` keeps it trying even if all nodes refuse connections.
     let cluster = cluster.within(ttl / 2).patient();
     let mut pause = interval;
     loop {
@@ -354,6 +361,9 @@ pub(crate) async fn supervise(
     let what = claim.map_or_else(|| format!("the session {}", session.id()), |(right, _)| named(right));
     let lost = |why| lost(&what, why);
     let mut signals = signals()?;
+
+    // Start the command under its guardian, which gets the session's expiry and the grace period. If a node watches
+    // this process, it must watch the guardian, too, so the start borrows the connection to that node.
     let mut watched = session.watched.take();
     let deadline = (*session.until.borrow_and_update(), grace);
     let mut guarded = tokio::select! {
@@ -367,6 +377,9 @@ pub(crate) async fn supervise(
     session.watched = watched;
     // Lends the terminal to the command's process group, if this process has it.
     let _terminal = Terminal::lend(guarded.group());
+
+    // Wait for the command's end, and stop it if the session or the claim is lost. Meanwhile, pass each new expiry and
+    // each signal on to the guardian.
     let session = &*session;
     let mut until = session.until.clone();
     let mut claim_ended = pin!(async {

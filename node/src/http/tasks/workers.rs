@@ -17,9 +17,9 @@
 //! build the response (`recorded`). In between, `before_answer` may delay the response: an older worker abandons its
 //! open poll when it gets that response, and must first have time to read the attempts that the poll has returned.
 //!
-//! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are too long,
-//! and `given` decodes a field that is text or base64. `state.answer` awaits a call to the cluster and converts its
-//! error, and `state.in_time` applies the request's timeout.
+//! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are longer than
+//! its entry in `shapes` allows, and `given` decodes a field that is text or base64. `state.answer` awaits a call to
+//! the cluster and converts its error, and `state.in_time` applies the request's timeout.
 //!
 //! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
 
@@ -78,6 +78,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::REMOVE, leave);
 }
 
+/// Returns new attempts for a worker, as soon as there are any or its wait has expired.
 async fn poll(
     state: HttpState,
     headers: HeaderMap,
@@ -91,6 +92,10 @@ async fn poll(
     let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     // The worker's default attempt settings must be in the cluster before its first poll offers its slots.
     state.declare_defaults(&headers, &id).await?;
+
+    // Describe the poll. `held` has all attempts of the worker, `waiting` those of them that lend their slots, and
+    // `parents` those that do so because they wait for other tasks. A repeated poll with the same `key` gets the same
+    // attempts.
     let is_leaving = state.node.is_leaving();
     let wait = if is_leaving { Duration::ZERO } else { allowed_wait(wait_ms, ttl) };
     let held: Option<Vec<Fence>> = held.map(fences);
@@ -100,7 +105,8 @@ async fn poll(
     }
     let (waiting, parents, max) = (fences(waiting), fences(parents), max.unwrap_or(1) as usize);
     let poll = Poll { held: held.as_deref(), waiting: &waiting, parents: &parents, key: key.as_deref(), max, prefetch };
-    // `confirm` fails if the token has ended while the poll waited.
+
+    // Wait for attempts, or until the node stops. `confirm` fails if the token has ended while the poll waited.
     let fetched = tokio::select! {
         fetched = workers.fetch(&id, poll, wait, || state.answer(admission::confirm())) => fetched?,
         () = state.stopping.cancelled() => Vec::new(),
@@ -112,6 +118,7 @@ async fn poll(
     Ok(PolledTasks { schema: Schema, tasks, has_more, is_leaving })
 }
 
+/// Renews a worker's lease, stores its progress, and returns the attempts that it must stop.
 async fn heartbeat(
     state: HttpState,
     headers: HeaderMap,
@@ -127,6 +134,8 @@ async fn heartbeat(
             attempt.cx.report_progress(TaskProgress::new(report.fraction, report.text));
         }
     }
+
+    // Wait until one of the `held` attempts must stop, apart from those that the worker is `stopping` already.
     let (held, stopping) = (fences(held), fences(stopping));
     let stop = tokio::select! {
         stop = workers.stopped(&id, &held, &stopping, allowed_wait(wait_ms, ttl)) => stop,
@@ -142,6 +151,7 @@ async fn heartbeat(
     Ok(WorkerOrders { schema: Schema, stop, is_leaving: state.node.is_leaving() })
 }
 
+/// Ends an attempt with its result and its effects.
 async fn complete(
     state: HttpState,
     headers: HeaderMap,
@@ -153,6 +163,8 @@ async fn complete(
         read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&record_refusal)?;
     let (attempt, fence) = (parse_attempt(&attempt).inspect_err(&record_refusal)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
+
+    // Pass the result on, unless this node does not hold the attempt for the worker, as after an earlier report.
     let held = state.held(&id, attempt, fence);
     if let Some((held, warning)) = held.as_ref().zip(warning.filter(|warning| !warning.is_empty())) {
         state.warn(&headers, held, &warning).await?;
@@ -194,6 +206,7 @@ async fn results(
     Ok(answer)
 }
 
+/// Ends an attempt that the worker has given up without a result.
 async fn release(
     state: HttpState,
     _: HeaderMap,
@@ -207,6 +220,7 @@ async fn release(
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
+/// Ends an attempt with a failure.
 async fn fail(
     state: HttpState,
     headers: HeaderMap,
@@ -328,6 +342,7 @@ async fn log(state: HttpState, _: HeaderMap, id: Name, body: UnparsedBody<NewOut
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
+/// Gives a worker no further attempts, except those that its waiting parents may need.
 async fn drain(state: HttpState, _: HeaderMap, id: Name, (): ()) -> HandlerResult<ChangedWorker> {
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
@@ -403,18 +418,21 @@ impl HttpState {
         let (own_node, mut read_wait) = (self.node.identity().node, first_wait.unwrap_or_default());
         loop {
             let view = self.answer(client.wait(attempt.task, read_wait)).await?;
-            // The result is in flight as long as the task is assigned under this fencing token, and this node has
-            // passed an outcome on or does not have the attempt.
+            // If the task is not running any more, the log has decided.
             let TaskState::Assigned { fence: current_fence, node, .. } = view.state else { return Ok(view) };
+            // `runs` is true if this node has the attempt, and still waits for its outcome.
             let lacks_outcome = self.node.http_workers().runs(fence);
-            // If this worker holds an attempt that still lacks its outcome, the worker has moved to this node after it
-            // sent the result. The result has then reached no handler, and must be sent again.
+            // If the attempt is with this worker, the worker has moved to this node after it sent the result. The
+            // result has then reached no handler, and must be sent again, which the error below asks for.
             let has_moved_here = lacks_outcome && self.held(id, attempt, fence).is_some();
-            // Nothing is in flight if a later attempt has begun, or if the attempt is here but not with this worker.
-            if current_fence != fence || (lacks_outcome && !has_moved_here) {
+            // Otherwise the attempt is not this worker's, so the report has had no effect.
+            let is_not_with_worker = lacks_outcome && !has_moved_here;
+            let has_later_attempt = current_fence != fence;
+            if has_later_attempt || is_not_with_worker {
                 return Ok(view);
             }
 
+            // The result may still be in flight.
             if node != own_node {
                 // The log has the attempt at another node, so waiting makes sense only if the worker has moved here.
                 // Otherwise `touch` fails, and the worker can still move and send the result again.

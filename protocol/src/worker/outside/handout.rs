@@ -1,11 +1,18 @@
-//! A *handout*: one attempt that a node passes to an external program, until the program reports it or loses it.
+//! A *handout*: one attempt that a node passes to an external worker, until the worker reports it or loses it. The code
+//! calls that worker the *program*.
+//!
+//! Suppose that a Python worker polls over HTTP, and the response with an attempt is lost. The node cannot know that,
+//! so it counts the attempt only as *fetched*. It is *begun* once the program mentions it in a later request, such as a
+//! heartbeat. Each poll can list the attempts that the program has, so the next poll reveals the loss. A poll can also
+//! have an idempotency key. If the program repeats the poll with that key, it gets the attempt again, and nothing is
+//! lost.
 //!
 //! ```text
 //! queued --a poll takes it--> fetched --a request names it--> begun --a report--> ended
 //! ```
 //!
-//! At each stage, the attempt may be told to stop, or be lost. A lost attempt goes back to the master, or fails (D47 in
-//! `docs/internals/rules.md`).
+//! At each stage, the attempt may be told to stop, or be lost. If no report will come, the attempt either goes back to
+//! the master without using a retry, as `lose` decides, or it fails (D47 in `docs/internals/rules.md`).
 //!
 //! # Invariants
 //!
@@ -70,11 +77,13 @@ pub enum HandoutInput<'a> {
     Stop,
 }
 
-/// The end of an attempt without a report. Its handler must return with this failure.
+/// The end of an attempt without a report. The node's handler, which waits for the program's report, must return with
+/// this failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unreported {
-    /// The input that hands the attempt back. The worker must get it before the failure, which then does not count.
+    /// The input that hands the attempt back. The worker's state machine must get it before the failure, which then
+    /// does not count.
     pub hand_back: Option<Input>,
     /// The message of the failure.
     pub message: String,
@@ -138,11 +147,13 @@ impl Handout {
         self.stage == HandoutStage::Ended
     }
 
+    /// Handles a further poll. `is_held` says whether the poll lists this attempt, and is `None` if it has no list.
     fn on_poll(&mut self, is_held: Option<bool>, key: Option<&str>) -> Option<Unreported> {
         match (&self.stage, is_held) {
             (HandoutStage::Queued, _) => None,
-            // The program does not hold this stopping attempt. If it has resources, no timer would end it, so it ends
-            // here even if the program never got it.
+            // The attempt must stop, and the program does not have it. If it had begun, it has thus stopped. If it was
+            // only fetched, a timer normally ends it. But an attempt with resources has no such timer, so it ends here,
+            // too.
             (_, Some(false)) if self.is_stopping && (self.has_begun() || self.has_resources) => Some(self.lose(LOST)),
             _ if self.is_stopping => None,
             // The program lists the attempt, so it has it.
@@ -163,6 +174,7 @@ impl Handout {
     /// Ends the attempt, and hands it back to the master unless its loss counts as a failure.
     fn lose(&mut self, message: &str) -> Unreported {
         let may_have_started = !self.is_queued();
+        // The loss of a task's early attempts is free. From the tenth try on, the task itself may be the cause.
         let costs_a_retry = may_have_started && !AttemptLoss::Program { tries: self.tries }.is_free();
         let goes_back = !self.is_stopping && !costs_a_retry;
         let hand_back = goes_back.then_some(Input::Lost { fence: self.fence, may_have_started });

@@ -5,7 +5,24 @@
 //! every task, so stored data and the messages of older nodes could not be read. As a numbered field, it only adds an
 //! item to a list in those tasks that use the option.
 //!
-//! Such a record is encoded as its required fields, followed by a list of `(number, bytes)` for the others.
+//! Such a record is encoded as its required fields, followed by a list of `(number, bytes)` for the others. The macro
+//! `numbered!` declares it:
+//!
+//! ```text
+//! numbered! {
+//!     pub struct Example {
+//!         pub name: String,                     // required, and always encoded
+//!     } and {
+//!         1, V8 => pub tenant: Option<String>,  // field number 1, since cluster version 8
+//!     }
+//! }
+//! ```
+//!
+//! That gives an ordinary struct with both fields, `Example::new(name)`, and the encoding. The struct also gets the
+//! field `unknown`, which keeps the items of the list that this build does not know. Read `Fields`, the list, and the
+//! trait `Numbered` first, because the macros only call them for each field.
+//!
+//! The *golden bytes* are recorded encodings, with which a test detects any change of a released format.
 //!
 //! # Invariants
 //!
@@ -83,6 +100,7 @@ macro_rules! numbered {
 
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                // Decode the whole list, and take each known field out of it. The unknown ones remain.
                 let ($($required,)* mut unknown,): ($($required_type,)* $crate::numbered::Fields,) =
                     serde::Deserialize::deserialize(deserializer)?;
                 Ok(Self { $($required,)* $($field: unknown.take($number).map_err(serde::de::Error::custom)?,)* unknown })

@@ -8,10 +8,14 @@
 //! archive of tasks. The archive's *receipt* lists these files. Receipts are stored on disk, so that a later
 //! `job attach` knows what an earlier process has written.
 //!
-//! If line 7 is retried, its new archive *supersedes* the old one, and may lack `out.txt`. A stored receipt cannot tell
-//! whether that has happened since. So `Owners` keeps two tables. `add_written` records what was written into the
-//! directory, also from stored receipts. `add_returned` records owners, and is called only for an archive that this
-//! process has found in the cluster.
+//! If line 7 is retried, its new archive *supersedes* the old one, and may lack `out.txt`. The file of line 3 is then
+//! the right one. A stored receipt cannot tell whether that has happened since, so it must not keep line 3 from being
+//! written. That is why `Owners` keeps two tables:
+//!
+//! * `owned` says which version belongs in the directory. `add_returned` fills it, only from archives that this process
+//!   has found in the cluster. The caller does not overwrite a file whose `owner` has a greater rank.
+//! * `written` says which version was put there last. `add_written` fills it, also from stored receipts. With it, the
+//!   caller tells a file that another line has written from one that the user may have edited.
 //!
 //! # Invariants
 //!
@@ -104,8 +108,8 @@ impl Owners {
     }
 }
 
-/// Inserts or replaces an entry. A full table takes no new keys, because a run may be endless. For a name that does not
-/// fit, the file that arrives last wins.
+/// Inserts or replaces an entry. A full table takes no new keys, because the input of `map` may be endless. For a name
+/// that does not fit, the file that arrives last wins.
 fn insert_bounded<T>(table: &mut HashMap<u64, T>, key: u64, value: T) {
     if table.len() < NAMES_MAX || table.contains_key(&key) {
         table.insert(key, value);

@@ -43,7 +43,9 @@ use crate::http::tasks::task;
 
 /// The parameters of a watch.
 pub(super) struct WatchParameters {
+    /// The revision after which the client wants the changes.
     pub(super) from: Option<u64>,
+    /// The cluster that has issued that revision, if the client names it in the query.
     pub(super) cluster_id: Option<String>,
     pub(super) has_snapshot: bool,
     pub(super) wait: Option<Duration>,
@@ -66,6 +68,8 @@ impl WatchParameters {
             headers.get(CLUSTER_ID).map(|id| id.as_bytes()).or(cluster_id.as_deref().map(str::as_bytes));
         let expects_other_cluster = expected_cluster.is_some_and(|id| !id.is_empty() && id != cluster.as_bytes());
         if expects_other_cluster {
+            // This node may be the one that is outdated. Unless its own cluster has a quorum, fail, so that the client
+            // tries its next node.
             state.confirm_own_cluster(headers).await?;
         }
 
@@ -79,12 +83,14 @@ impl WatchParameters {
                 long_poll(state, prefix, from, wait.min(task::WAIT_MAX), headers).await?
             }
             (None, _) => {
+                // The number of open streams is limited. The permit counts this one until it ends.
                 let permit = state.streams.take()?;
                 let mut watching = state.client(headers).kv().watch(prefix);
                 if let Some(revision) = from {
                     watching = watching.from(revision);
                 }
                 if expects_other_cluster {
+                    // The revision means nothing here, so the watch must report a gap.
                     watching = watching.of_another_cluster();
                 }
                 if has_snapshot {
@@ -93,6 +99,7 @@ impl WatchParameters {
                 let mut encoder = WatchEventEncoder { is_in_snapshot: false };
                 // `told` adds to each event whether it is the last of its revision, and whether a snapshot continues.
                 let events = state.answer(watching).await?.told().flat_map(move |it| stream::iter(encoder.events(it)));
+                // If the cluster has an outage, the stream ends with an event named `problem`.
                 permit.respond(until_outage(events, state.outage(headers), |why| named("problem", &why.to_problem())))
             }
         };
@@ -171,7 +178,7 @@ async fn long_poll(
 /// Converts a change for a response.
 pub(super) fn change(change: &state::KeyChange) -> KeyChange {
     match &change.what {
-        KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, true)),
+        KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, /* has_value */ true)),
         KeyEvent::Deleted(why) => deletion(&change.key, *why, change.revision),
     }
 }
@@ -239,15 +246,17 @@ impl WatchEventEncoder {
             Ok(received) => received,
             Err(error) => return vec![named("problem", &Diagnostic::from(error).to_problem())],
         };
-        // This event ends a snapshot if the previous event left a snapshot unfinished, and this one does not continue
-        // it.
-        let ends_snapshot = std::mem::replace(&mut self.is_in_snapshot, is_mid_snapshot) && !is_mid_snapshot;
+        let was_in_snapshot = std::mem::replace(&mut self.is_in_snapshot, is_mid_snapshot);
+        let ends_snapshot = was_in_snapshot && !is_mid_snapshot;
+        // `named` creates a server-sent event with this name and a JSON body.
         #[deny(clippy::wildcard_enum_match_arm, reason = "every variant needs an event")]
         let (event, revision, is_last) = match event {
             WatchEvent::Snapshot(page) => return page_events(&page, is_mid_snapshot),
             // Only the last event of a revision gets an id, so a client that reconnects in the middle of a revision
             // gets all its events again.
-            WatchEvent::Put { key, value } => (named("put", &document(&key, &value, true)), value.modified, is_last),
+            WatchEvent::Put { key, value } => {
+                (named("put", &document(&key, &value, /* has_value */ true)), value.modified, is_last)
+            }
             WatchEvent::Delete { key, why, revision } => {
                 (named("delete", &deletion(&key, why, revision)), revision, is_last)
             }
@@ -265,7 +274,7 @@ impl WatchEventEncoder {
 
 /// Returns an event for each key of a page, and the marker if the snapshot ends with it.
 fn page_events(page: &Page, is_mid_snapshot: bool) -> Vec<Event> {
-    let keys = page.entries.iter().map(|(key, value)| named("snapshot", &document(key, value, true)));
+    let keys = page.entries.iter().map(|(key, value)| named("snapshot", &document(key, value, /* has_value */ true)));
     let end = (!is_mid_snapshot).then(|| revision_event("snapshot-end", page.revision).id(page.revision.to_string()));
     keys.chain(end).collect()
 }
