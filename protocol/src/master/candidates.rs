@@ -12,7 +12,9 @@
 //! `WorkerSearch` finds the best worker, and `take` then counts the grant in that worker's `Candidate`.
 //!
 //! A worker's resources are *free* if no attempt holds them. They are *spare* if they are also not reserved for a
-//! waiting task by an earmark. A *gap* is the spare resources of one worker.
+//! waiting task by an earmark. A *gap* is the spare resources of one worker, and a task fits only into a gap that
+//! covers its request. Independently of resources, a worker has *room* if it can take another task into its slots. The
+//! set `free` of an `OfferGroup` has the workers with room.
 //!
 //! # Invariants
 //!
@@ -73,10 +75,11 @@ pub(super) struct Candidates<'a> {
     /// The workers that this placement has looked at. For all other workers, the index of offers is still accurate.
     examined: BTreeMap<NodeId, Box<Candidate<'a>>>,
     /// The number of workers that can take another task.
-    free: usize,
+    workers_with_room: usize,
     /// A cache of the largest spare amounts of each group. Every grant or earmark clears it.
     gaps: Vec<(&'a OfferGroup, LargestGaps)>,
-    /// True if workers whose slots are divided among task types get no tasks.
+    /// True if workers whose slots are divided among task types get no tasks. This is set when the master grants tasks
+    /// in the same log entry that submits them.
     pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists, because
     /// the workers would gain capacity (see the invariant).
@@ -94,8 +97,8 @@ pub(super) struct Candidate<'a> {
     /// The number of its slots that are taken, including the grants of this placement.
     load: usize,
     offer: &'a WorkerOffer,
-    /// The free slots of each kind.
-    room: FreeSlots<'a>,
+    /// The free slots for each task type. A worker may divide its slots among task types, which is called *shared*.
+    kind_slots: FreeSlots<'a>,
     /// The limits for each nesting depth of tasks. `None` unless parent tasks wait at this worker.
     depths: Option<Box<DepthRoom>>,
     pub(super) resource_holders: ResourceHolders<'a>,
@@ -116,11 +119,11 @@ pub(super) struct Candidate<'a> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn new(cluster: ClusterView<'a>) -> Self {
-        let (free, jobs) = (cluster.workers.offers().all().free.len(), cluster.live_tasks.job_room());
+        let (workers_with_room, jobs) = (cluster.workers.offers().all().free.len(), cluster.live_tasks.job_room());
         Self {
             cluster,
             examined: BTreeMap::new(),
-            free,
+            workers_with_room,
             gaps: Vec::new(),
             skips_shared: false,
             may_prefetch: false,
@@ -145,6 +148,7 @@ impl<'a> Candidates<'a> {
     /// Returns the largest gaps in a group of workers, and computes them if they are not in the cache.
     fn gaps(&mut self, group: &'a OfferGroup) -> &LargestGaps {
         let position = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
+            // The closure supplies the amounts of the workers that this placement may have changed.
             let gaps =
                 group.spare.largest_gaps(|node| self.examined.get(&node).map(|candidate| &candidate.spare.amounts));
             self.gaps.push((group, gaps));
@@ -162,21 +166,24 @@ impl<'a> Candidates<'a> {
 
     /// Returns true if any worker can take another task.
     pub(super) fn has_room(&self) -> bool {
-        self.free > 0
+        self.workers_with_room > 0
     }
 
     /// Returns the offers of some workers that can take a task.
     ///
-    /// The caller looks up the ready tasks that match these offers. The lookup uses only a task's type and its first
-    /// label, so one worker for each such pair finds the same tasks as all workers would.
+    /// The caller looks up the ready tasks that match these offers. The lookup uses only a task's type and its *first
+    /// label*, the required label whose name sorts first. So one worker for each such pair finds the same tasks as all
+    /// workers would.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
         let index = self.cluster.workers.offers();
         let has_room = |node: &NodeId| self.examined.get(node).is_none_or(|candidate| candidate.has_room());
-        // `needs` has one entry for each pair of task type and first label that ready tasks ask for.
-        let needs: Vec<&Requirements> = self.cluster.live_tasks.searched_requirements().take(self.free).collect();
+        // `needs` has one entry for each pair of task type and first label that ready tasks ask for. More pairs than
+        // there are workers with room are not needed for the comparison below.
+        let needs: Vec<&Requirements> =
+            self.cluster.live_tasks.searched_requirements().take(self.workers_with_room).collect();
         // If there are fewer pairs than free workers, take one free worker for each pair (`free_with_beginning` lists
         // the workers that offer it). Otherwise it is cheaper to take all free workers.
-        let sample: BTreeSet<NodeId> = if needs.len() < self.free {
+        let sample: BTreeSet<NodeId> = if needs.len() < self.workers_with_room {
             needs
                 .into_iter()
                 .filter_map(|requirements| index.free_with_beginning(requirements)?.find(has_room))
@@ -199,12 +206,12 @@ impl<'a> Candidates<'a> {
             candidate.spare.amounts -= &requirements.resources;
             candidate.resource_holders.take(requirements);
         }
-        candidate.room.take(&requirements.kind);
+        candidate.kind_slots.take(&requirements.kind);
         if let Some(depths) = &mut candidate.depths {
             depths.take(requirements.depth);
         }
         if had_room && !candidate.has_room() {
-            self.free -= 1;
+            self.workers_with_room -= 1;
         }
         session
     }
@@ -218,7 +225,7 @@ impl<'a> Candidates<'a> {
     /// Gives a worker no further tasks, so that a suspect can run there in isolation. `trial` describes that run.
     pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
         if self.cluster.workers.offers().offer(node).is_some() {
-            self.free -= usize::from(self.examine(node).has_room());
+            self.workers_with_room -= usize::from(self.examine(node).has_room());
             self.examine(node).isolation.bars_all.get_or_insert(trial);
         }
     }
@@ -230,7 +237,7 @@ impl<'a> Candidates<'a> {
         let had_room = candidate.has_room();
         // Lower the counted load until one slot appears to be free.
         candidate.load = candidate.load.min(candidate.offer.capacity() as usize - 1);
-        self.free += usize::from(!had_room && candidate.has_room());
+        self.workers_with_room += usize::from(!had_room && candidate.has_room());
     }
 
     /// Gives a worker no further suspects.
@@ -262,10 +269,10 @@ impl<'a> Candidate<'a> {
     fn new(cluster: ClusterView<'a>, node: NodeId) -> Self {
         let worker = cluster.workers.get(&node).expect("the index has only known workers");
         let session = worker.session.as_ref().expect("the index has only workers with a session");
-        let mut room = FreeSlots::of(&session.offer);
+        let mut kind_slots = FreeSlots::of(&session.offer);
         // The attempts are counted by kind only if the worker divides its slots among task types.
-        if room.is_shared() {
-            worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| room.take(&it.requirements.kind));
+        if kind_slots.is_shared() {
+            worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| kind_slots.take(&it.requirements.kind));
         }
         Self {
             node,
@@ -273,7 +280,7 @@ impl<'a> Candidate<'a> {
             session: session.session,
             load: worker.ledger.busy_slots(),
             offer: &session.offer,
-            room,
+            kind_slots,
             depths: DepthRoom::of(worker),
             resource_holders: ResourceHolders::new(&session.offer, &worker.ledger),
             free: session.offer.free_beside(worker.ledger.resources()),
@@ -292,7 +299,7 @@ impl<'a> Candidate<'a> {
         // These are the nesting depths at which the worker accepts no further task.
         let closed_depths = self.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
         let load_rank = LoadRank::new(self.node, self.load, self.offer, closed_depths, self.is_at_master);
-        load_rank.filter(|it| (may_prefetch || !it.is_busy) && self.room.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
+        load_rank.filter(|it| (may_prefetch || !it.is_busy) && self.kind_slots.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
     }
 
     /// Returns an error if the worker does not have the requested resources free.

@@ -4,9 +4,14 @@
 //! worker. This module routes the inputs to them. An external worker can move between nodes, and its time at one node
 //! is called a *stay*. An `Address` identifies one stay: it has the worker's id and the number of its moves.
 //!
-//! `step` routes an input in one of three ways. An input that names an address goes to `on_outside`. An input about an
-//! attempt goes to the external worker that `started` lists for the attempt's fencing token. All others go to
-//! `step_own`. Where a worker is changed directly, `Input::Tick` follows, so that it acts on the change.
+//! `step` routes an input in one of three ways:
+//!
+//! * An input that names an address, such as a heartbeat of an external worker, goes to `on_outside`.
+//! * An input about an attempt goes to the external worker that `started` lists for the attempt's fencing token.
+//! * All others go to `step_own`, which also passes on what the external workers need to know.
+//!
+//! Inputs reach an external worker through `step_outside`. Its closure may first change the worker, and then returns
+//! the input. If the change was all there is to do, it returns `Input::Tick`, which makes the worker act on it.
 //!
 //! # Invariants
 //!
@@ -32,7 +37,9 @@ use crate::types::{Fence, Nanos, NodeId, SessionId, TaskId};
 /// The state machine of all workers of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Workers {
+    /// The worker that runs the node's own handlers.
     own: Worker,
+    /// The external workers, by their ids.
     outside: BTreeMap<NodeId, OutsideWorker>,
     /// The next deadline of each external worker.
     deadlines: BTreeSet<(Nanos, NodeId)>,
@@ -75,8 +82,9 @@ impl Workers {
         // Only masters send messages to workers.
         if let Input::Message { from, message } | Input::Outside(_, OutsideInput::Message { from, message }) = &input {
             self.masters.insert(*from);
-            // A link reports that it is writable only after it has refused a message. If it has accepted all repeated
-            // messages so far, no such report comes for the rest. So each acknowledged result sends one more.
+            // `unsent` is normally emptied when the link reports that it is writable again. But a link reports that
+            // only after it has refused a message, so the rest could get stuck if it has accepted everything so far.
+            // Each acknowledged result therefore sends one more message.
             if matches!(message, ToWorker::FinishAck { .. }) {
                 self.send_unsent(now, 0, effects);
             }
@@ -140,10 +148,10 @@ impl Workers {
         self.is_leaving
     }
 
-    /// Sends the messages in `unsent` again, until they have used `room` bytes, and then sends one more. With a `room`
-    /// of zero, it therefore sends one message. If the link refuses that last message, it will report when it is
-    /// writable again.
-    fn send_unsent(&mut self, now: Nanos, mut room: usize, effects: &mut Effects) {
+    /// Sends the messages in `unsent` again, until they have used `budget` bytes, and then sends one more. With a
+    /// `budget` of zero, it therefore sends one message. If the link refuses that last message, it will report when it
+    /// is writable again.
+    fn send_unsent(&mut self, now: Nanos, mut budget: usize, effects: &mut Effects) {
         while let Some((message, sender)) = self.unsent.pop_first().filter(|_| !is_on(Bug::ResultsWaitForRenewals)) {
             let sent = match sender {
                 None => self.own.send_again(now, message, effects),
@@ -153,8 +161,9 @@ impl Workers {
                 }
             };
             match sent {
-                Some(_) if room == 0 => return,
-                Some(bytes) => room = room.saturating_sub(bytes),
+                Some(_) if budget == 0 => return,
+                Some(bytes) => budget = budget.saturating_sub(bytes),
+                // Nothing was sent, for example because that stay has ended.
                 None => {}
             }
         }
@@ -163,6 +172,7 @@ impl Workers {
     /// Gives an input to the node's own worker. The external workers also get the inputs that concern them: a change of
     /// a link to a master, the shutdown of the node, and the news of a master, which `ToWorker::Here` announces.
     fn step_own(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
+        // Decide first what the external workers must learn, because the own worker consumes the input.
         let for_external_workers = match input {
             Input::LinkUp { node } | Input::LinkDown { node } => self.masters.contains(&node).then(|| input.clone()),
             Input::Drain | Input::Stop => Some(input.clone()),
@@ -173,15 +183,19 @@ impl Workers {
             }
             _ => None,
         };
+
         let had_session = self.own.session().is_some();
         self.own.step(now, input, effects);
         // If the node has lost its own session, the master may also take back the attempts of external workers, because
-        // their node seems to be dead. As `interrupted` attempts, they are handed back after the next welcome, so that
-        // no worker's death is counted against their tasks.
+        // their node seems to be dead. The own worker notes them as `interrupted`, and hands them back once it has a
+        // new session, so that no worker's death is counted against their tasks.
         if had_session && self.own.session().is_none() {
             self.started.iter().for_each(|(&fence, &(_, task, _))| self.own.interrupted.add(task, fence));
         }
+        // If the own worker has just reported that it has left, take that event back. `step` publishes it later.
         self.owes_drained |= effects.publish.pop_if(|event| *event == Event::Drained).is_some();
+
+        // Pass the news on to all external workers.
         let Some(input) = for_external_workers else { return };
         self.is_leaving |= matches!(input, Input::Drain | Input::Stop);
         for id in self.outside.keys().copied().collect::<Vec<_>>() {

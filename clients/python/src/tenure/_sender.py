@@ -53,6 +53,8 @@ T = TypeVar("T")
 class TaskFuture(OwnFuture[T]):
     """The future of a task. Only the cluster knows if the task has started, so ``cancel`` and ``running`` ask it."""
 
+    # `_state`, `_condition` and `_invoke_callbacks` are private parts of the standard `concurrent.futures.Future`.
+
     def __init__(self, sender: Sender, kind: str, function: TaskFunction[Any, Any] | None) -> None:
         super().__init__()
         self._sender = sender
@@ -129,10 +131,10 @@ class Sender:
     """Submits the tasks that one process has given to an executor, and tracks their futures."""
 
     def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
-        #: Waits for results, and has the transport for new tasks. It follows a restarted ``tenure dev``.
+        # The following two differ only if `tenure dev` restarts as a new cluster, in which old ids mean nothing.
+        #: Has the transport for new tasks, which follows such a restart.
         self._ends_for_new_tasks = ends
-        #: Waits for the results of the tasks that are already submitted. It stays with the cluster that has recorded
-        #: these tasks.
+        #: Waits for results. It stays with the cluster that has recorded the latest tasks (see ``_pin_to_cluster``).
         self._ends = ends
         #: Warns about tasks that no worker can run.
         self._unserved = Unserved()
@@ -196,7 +198,7 @@ class Sender:
             recorded = [future for future in to_cancel if future._id is not None]
         for future in unsent:
             future._mark_cancelled()
-        self._withdraw(recorded)
+        self._withdraw_recorded(recorded)
         if wait and threading.current_thread() is not self._thread:
             with self._changed:
                 self._changed.wait_for(lambda: self._batch.keys().isdisjoint(to_cancel), self._ends.http.timeout)
@@ -234,7 +236,10 @@ class Sender:
         self.withdraw(to_cancel)
 
     def release(self) -> None:
-        """Let the thread end after the open futures. The garbage collector calls this anywhere, so it cannot wait."""
+        """Let the thread end once all futures are done, because the executor is not used any more.
+
+        The garbage collector may call this at any point of any thread, so it must not wait for the lock.
+        """
         self._is_closed = True
         if self._changed.acquire(blocking=False):
             self._changed.notify_all()
@@ -253,7 +258,8 @@ class Sender:
         with self._changed:
             _wait_for(self._changed, lambda: not self._unfinished, None)
 
-    def _withdraw(self, futures: Sequence[TaskFuture[Any]]) -> None:
+    def _withdraw_recorded(self, futures: Sequence[TaskFuture[Any]]) -> None:
+        """Ask the cluster to withdraw tasks that have an id, and cancel the futures of the withdrawn ones."""
         for first in range(0, len(futures), GROUP_MAX):
             by_id = {future._id: future for future in futures[first : first + GROUP_MAX] if future._id is not None}
             try:
@@ -288,8 +294,11 @@ class Sender:
         """Submit new tasks and acknowledge results in batches, until all tasks have ended after the shutdown."""
         while True:
             with self._changed:
+                # The previous batch has been submitted, which `withdraw` and `_flush` may be waiting for.
                 self._batch = {}
                 self._changed.notify_all()
+
+                # Sleep while there is nothing to do.
                 if not (self._queued or self._unacknowledged or self._is_finished()):
                     self._changed.wait(RELEASE_DELAY_MAX)
                 if self._queued or self._unacknowledged:
@@ -298,8 +307,10 @@ class Sender:
                     self._batch = self._take_batch()
                 elif self._is_finished():
                     break
+
+            # Talk to the cluster without holding the lock.
             self._submit(self._batch)
-            self._send_acknowledgements()
+            self._acknowledge_if_due()
             if self._unserved.is_due():
                 self._unserved.check(self._ends.http, self._oldest_tasks())
         atexit.unregister(self._flush)
@@ -314,17 +325,17 @@ class Sender:
         with self._changed:
             return {future._kind: future._id for future in reversed(self._unfinished) if future._id is not None}
 
-    def _send_acknowledgements(self) -> None:
+    def _acknowledge_if_due(self) -> None:
         with self._changed:
             ids = self._unacknowledged[:] if time.monotonic() >= self._acknowledge_at else []
         if not ids:
             return
-        self._failed_acknowledgements.extend(self._acknowledge(ids))
+        self._failed_acknowledgements.extend(self._post_acknowledgements(ids))
         with self._changed:
             del self._unacknowledged[: len(ids)]
             self._acknowledge_at = time.monotonic() + ACKNOWLEDGE_DELAY
 
-    def _acknowledge(self, ids: list[str]) -> list[str]:
+    def _post_acknowledgements(self, ids: list[str]) -> list[str]:
         """Send acknowledgements until a request fails, and return the ids that were not acknowledged."""
         for first in range(0, len(ids), GROUP_MAX):
             body = {"tasks": ids[first : first + GROUP_MAX]}
@@ -342,10 +353,12 @@ class Sender:
         if now >= max(begin + PAUSE_MAX, self._warn_at):
             self._warn_at = now + WARNING_INTERVAL
             logging.getLogger("tenure").warning("waiting for free space in the cluster: %s", refusal)
-        self._send_acknowledgements()
+        # Acknowledged results can be evicted, which may free the space that the submission needs.
+        self._acknowledge_if_due()
         self._failed_acknowledgements = deque(
-            self._acknowledge(list(self._failed_acknowledgements)), FAILED_ACKNOWLEDGEMENTS_MAX
+            self._post_acknowledgements(list(self._failed_acknowledgements)), FAILED_ACKNOWLEDGEMENTS_MAX
         )
+        # Pausing for as long as the wait has lasted so far doubles the pause each time.
         time.sleep(min(max(now - begin, ACKNOWLEDGE_DELAY), PAUSE_MAX))
 
     def _take_batch(self) -> dict[TaskFuture[Any], dict[str, Any]]:
@@ -410,13 +423,14 @@ class Sender:
         with self._changed:
             for id, future in futures.items():
                 future._id = id
+                # If this code runs in a task, its worker reports which task it waits for.
                 future._wait.name(id)
             to_cancel = [future for future in futures.values() if future._wants_cancel]
         try:
             self._ends.add(futures.items())
         except RuntimeError as error:  # The program ends, so it can start no thread. The tasks are submitted.
             _fail(futures.values(), error)
-        self._withdraw(to_cancel)
+        self._withdraw_recorded(to_cancel)
 
 
 def _wait_for(changed: threading.Condition, is_met: Callable[[], bool], timeout: float | None) -> None:

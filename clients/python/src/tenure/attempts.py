@@ -1,14 +1,20 @@
 """The attempt that a function runs in.
 
-Outside a worker, :func:`current` returns a placeholder attempt, which the code recognises by its fencing token of 0.
-An attempt that waits for another task *lends* its slot, so that the worker can run other tasks meanwhile.
+A task function calls ``tenure.current()`` to get its :class:`Attempt`, for example to read its fencing token, store a
+checkpoint or add an effect. The same code must also run outside a worker, such as in a script. There, :func:`current`
+returns a placeholder attempt, which has the fencing token 0.
 
-An :class:`Attempt` keeps its private data in ``_state``. There, ``host`` is the code that runs the attempt and carries
-out its requests, such as a worker or a test. ``assignment`` holds what is known about the task, and ``ending.error`` is
-the exception with which a step has ended the attempt, such as a suspension.
+An :class:`Attempt` keeps its private data in ``_state``, with these parts:
 
-The public class :class:`Attempt` and :func:`current` are for task functions. The rest is for the package itself: a host
-runs the function inside :class:`Settling`, and code that waits for a task creates a :class:`Wait`.
+* ``host`` is the code that runs the attempt and carries out its requests, such as a worker or a test.
+* ``assignment`` has what is known about the task, such as its function and its settings.
+* ``steps.workflow`` is the engine that runs the task's steps. It is ``None`` until it is needed.
+* ``ending.error`` is the *ending*: an exception that decides how the attempt ends, whatever the function does next. For
+  example, a step that must wait for a signal sets a suspension as the ending.
+
+The rest of the file is for the package itself. A host runs the function inside :class:`Settling`, which enforces the
+ending. Code that waits for another task creates a :class:`Wait`, which *lends* the attempt's slot, so that the worker
+can run other tasks meanwhile.
 """
 
 from __future__ import annotations
@@ -109,10 +115,11 @@ class Attempt(StepMethods):
         #: The last reported progress: a fraction from 0 to 1, and a description.
         self.reported: tuple[float | None, str] | None = None
         self._checkpoint = checkpoint
+        #: The lock of :meth:`log`, which a forked process gets anew, and the number of bytes that were logged.
         self._writing = PerProcess(threading.Lock)
         self._written = 0
-        # The chain of `is` tests whether all three callbacks are `None`.
-        self._state = State(NO_HOST if save is undo is write is None else Callbacks(save, undo, write))
+        has_no_callbacks = save is None and undo is None and write is None
+        self._state = State(NO_HOST if has_no_callbacks else Callbacks(save, undo, write))
 
     @property
     def effects(self) -> list[dict[str, Any]]:
@@ -176,11 +183,11 @@ class Attempt(StepMethods):
 
         An error that pauses the task is not final.
         """
-        # `may_repeat` is false for an at-most-once task.
+        # A suspended task continues later, unless it is at-most-once (`may_repeat` is false).
         if self.is_suspended and self._state.assignment.may_repeat:
             return False
         function = self._state.assignment.function
-        allows_retry = verdict(error, function.retry_on if function else None)[0]
+        allows_retry, _delay = verdict(error, function.retry_on if function else None)
         return not allows_retry or self.is_last
 
     @property
@@ -281,8 +288,11 @@ class Attempt(StepMethods):
     def _require_task(self, loss: str, *, is_harmful: bool = True) -> None:
         """Raise or warn if this is the placeholder attempt, although the caller probably works for a real attempt.
 
-        ``loss`` says what is lost in that case, for example "this effect is lost". It raises only if the loss
-        ``is_harmful`` and a runner of task functions has this process to itself (see ``RUNNERS``).
+        For example, a thread that the function has started may get the placeholder from :func:`current`, and an effect
+        that it adds there would vanish silently. ``loss`` describes that, as in "this effect is lost".
+
+        This raises only if the loss ``is_harmful`` and the process exists solely to run task functions. In a process
+        that also runs other code, the caller may have nothing to do with a task, so it only gets a warning.
         """
         if self.fence or not _may_work_for_task():
             return
@@ -322,29 +332,38 @@ class Settling:
         self._absorbs = absorbs
 
     def __enter__(self) -> None:
-        STEP.set(STEP.get(None))  # This distinguishes the function's context from a new thread's.
+        # `STEP` is the context variable with the running step. Setting it, even to `None`, distinguishes the function's
+        # context from the context of a new thread, in which it is unset.
+        STEP.set(STEP.get(None))
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
-        # `error` is what the function has raised, if anything. `ending` is the exception that takes precedence over the
-        # function's outcome, such as a suspension. The calls of the workflow below may set it.
+        # `error` is what the function has raised, if anything. The following checks determine `ending`, the exception
+        # that takes precedence over the function's outcome.
         state = self._attempt._state
+
+        # If the function has returned, the workflow checks whether it may end here. If not, that sets an ending.
         if error is None and state.ending.error is None:
-            # The workflow checks whether the function may return here. If not, it sets an ending.
             state.steps.accept_result(self._attempt, state.host)
         ending, workflow = state.ending.error, state.steps.workflow
+
         # If the ending comes only from the cancellation of a step, the function's own error says more.
         if workflow and workflow.operations.yields_to(error):
             ending = error
-        # An error that should pause the task instead of failing it becomes that pause.
-        if isinstance(cause := error if ending is None else ending, Exception):
+
+        # Some errors, such as a programming mistake, pause the task instead of failing it. `pause_for` returns the
+        # pause for such an error, and `None` for any other.
+        cause = error if ending is None else ending
+        if isinstance(cause, Exception):
             ending = state.ending.error = pause_for(self._attempt, cause) or ending
+
+        # An ordinary failure becomes a pause, too, if it would lose a signal that the task has received.
         if workflow and ending is None and isinstance(error, Exception):
-            # This sets a pause as the ending if the failure would lose a signal that the task has received.
             workflow.accept_failure(error)
             ending = state.ending.error
+
+        # A paused task normally tries again every minute. If the code of a step was cancelled halfway, that would run
+        # this code again and again, so the pause is made to wait for an operator.
         if workflow:
-            # If the code of a step was cancelled, a pause waits for an operator, so that this code does not run again
-            # every minute.
             workflow.operations.hold_if_cut_off(ending)
 
         # Leave the block. True suppresses the function's exception, and false lets its result or exception through.
@@ -359,7 +378,7 @@ class Settling:
             ending.__context__ = context  # The traceback leaves out the exception that has unwound the function.
 
 
-#: The runners of functions in this process. True for one that has the process to itself.
+#: The parts of workers that run task functions in this process. The value is true if the process does nothing else.
 RUNNERS: dict[object, bool] = {}
 
 #: The environment variable that marks the programs which a child of a worker has started.
@@ -381,7 +400,8 @@ def current() -> Attempt:
     effects and has no idempotency key.
     """
     attempt = CURRENT.get(None)
-    # A thread that an attempt has started may outlive it. The worker warns of such a thread if it is in `users`.
+    # If the attempt has started this thread, the thread may outlive it. Note in `users` that the thread uses the
+    # attempt, so that the worker can warn about that.
     if attempt is getattr(THREAD, "starter", None) and attempt is not None:
         attempt._state.users.add(threading.get_ident())
         attempt = running()  # This is None if the attempt has ended.

@@ -3,12 +3,13 @@
 //! It is meant for trying things out. A node can be killed from another terminal, and is started again a moment
 //! later. With `--chaos` or `--control`, it is also the test cluster for programs in any language.
 //!
-//! The user can name a program to test. One *copy* of it then runs beside each node. The `Testbed` owns the nodes and
-//! the copies, injects the faults, and prints them through its *timeline*.
+//! The user can name a program to test, as in `tenure dev --chaos -- ./app`. One instance of it, called a *copy*, then
+//! runs beside each node. The `Testbed` owns the nodes and the copies, injects the faults, and prints them through its
+//! event log, the *timeline*. Faults come from stdin with `--control`. With `--chaos`, they come from a random
+//! *schedule* of faults, which is unrelated to the schedules of tasks.
 //!
-//! `run` starts the processes, waits for the newest cluster version, starts the copies, and prints the cluster. It then
-//! stays in `supervise`, while `reports::masters` prints each change of master. Finally it stops the copies, and then
-//! the nodes. Faults come from a random *schedule* with `--chaos`, or from stdin with `--control`.
+//! `run` has the whole life of the cluster, from the start of the nodes to the exit code. It spends most of that time
+//! in `supervise`.
 //!
 //! # Invariants
 //!
@@ -85,8 +86,8 @@ pub struct Args {
     /// Seed for `--chaos`; the same seed repeats the same schedule of faults [default: random]
     #[arg(long, requires = "chaos")]
     seed: Option<u64>,
-    /// End `--chaos` after this time of faults, but not before every fault has occurred. The exit code is 1 if a copy of the command
-    /// has crashed, has exited without a fault, or has failed to shut down [default: run until Ctrl-C]
+    /// End `--chaos` after this time of faults, but not before every fault has occurred. The exit code is 1 if a copy
+    /// of the command has crashed, has exited without a fault, or has failed to shut down [default: run until Ctrl-C]
     #[arg(long, requires = "chaos", value_parser = api::parse::duration, value_name = "DURATION")]
     duration: Option<Duration>,
     /// Read faults from stdin, one per line, such as `kill n1` or `partition n1 | n2 n3`, and confirm each with a line
@@ -104,6 +105,8 @@ pub struct Args {
 /// If the cluster does not start, or if a tested program fails.
 pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
+
+    // Turn the flags into the settings of the nodes.
     let mut settings = Settings::new(&args.cluster, args.n.into())?;
     settings.slots = args.slots;
     settings.has_one_gpu_node = true;
@@ -117,6 +120,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     if let Some(first) = args.http {
         check_http(first, args.n)?;
     }
+
+    // Start the nodes, and wait until they have agreed on the newest cluster version. Every wait ends at a signal.
     let mut interrupts = Interrupts::listen();
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(START_TIMEOUT + NODE_TIMEOUT * u32::from(args.n));
@@ -130,9 +135,14 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         _ = processes.upgraded(UPGRADE_TIMEOUT) => {}
         exit = interrupts.next() => return Ok(exit),
     }
+
     // While this flag is set, the events of the timeline also go to stdout as JSON. Only `--control` sets it.
     let prints_json_events = Arc::default();
     let mut testbed = testbed(processes, &args, frame, &prints_json_events).await?;
+
+    // Start the copies, announce the cluster, and keep it running. Meanwhile, print each change of master. The result
+    // is `Exit::OK` if the schedule of faults has reached its `--duration`, and the exit code of the signal after a
+    // signal.
     let run_cluster = async {
         tokio::select! {
             biased;
@@ -151,7 +161,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         }
     };
     let result = run_cluster.await;
-    // Remove the context file, so that other terminals stop using this cluster.
+
+    // Begin the shutdown. Remove the context file, so that other terminals stop using this cluster.
     Context::remove_own();
     // `timeout` and a closed terminal send their signal twice. The duplicate must not cut the shutdown short.
     interrupts.skip_repeats().await;
@@ -160,26 +171,30 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         Ok(_) => output.note("stopping; Ctrl-C again to stop immediately"),
         Err(_) => {}
     }
-    // Ctrl-C is the normal end of a test without a duration, so the copies are judged as at the end of a schedule.
-    // After an error or another signal, the command fails in any case, and does not wait as long for them.
-    let judges_copies = matches!(result, Ok(Exit::INTERRUPTED)) && testbed.has_program();
-    if !judges_copies {
+
+    // Stop the copies, and then the nodes. Ctrl-C is the normal end of a test without a duration, so a copy that fails
+    // to shut down then fails the test. In all other cases, the exit code is already decided, and the copies get less
+    // time.
+    let copies_decide_result = matches!(result, Ok(Exit::INTERRUPTED)) && testbed.has_program();
+    if !copies_decide_result {
         testbed.rules.timeout = STOP_TIMEOUT;
     }
-    // The verdict stays `None` if a second signal cuts the shutdown of the copies short.
-    let mut verdict = None;
+    // This stays `None` if a second signal cuts the shutdown of the copies short.
+    let mut copies_result = None;
     let stop = async {
-        verdict = Some(testbed.shut_down_copies().await);
+        copies_result = Some(testbed.shut_down_copies().await);
         testbed.processes.terminate(STOP_TIMEOUT).await
     };
     tokio::select! {
         _ = stop => {}
         _ = interrupts.next() => {}
     }
-    let result = match (result, verdict) {
-        (_, Some(Err(failure))) if judges_copies => Err(failure),
-        (_, None) if judges_copies => Ok(Exit::INTERRUPTED),
-        // A schedule with a duration has not passed if it was cut short.
+
+    // Decide the exit code.
+    let result = match (result, copies_result) {
+        (_, Some(Err(failure))) if copies_decide_result => Err(failure),
+        (_, None) if copies_decide_result => Ok(Exit::INTERRUPTED),
+        // Ctrl-C is a success, except with `--duration`, where it has cut the test short.
         (Ok(Exit::INTERRUPTED), _) if args.duration.is_none() => Ok(Exit::OK),
         (result, _) => result,
     };

@@ -8,8 +8,9 @@
 //! collected, and the free part of the first resource that it still lacks. So a task that waits for a GPU keeps no CPU
 //! idle (M4 in `docs/internals/rules.md`).
 //!
-//! The attempts on the chosen worker may never end. So the task may earmark one more worker in each *period* of its
-//! wait. The periods end 10, 20, 40, … minutes after its first earmark.
+//! The attempts on the chosen worker may never end. So a task may earmark one more worker in each *period* of its wait.
+//! Period 0 is the first 10 minutes after its first earmark, period 1 lasts until minute 20, period 2 until minute 40,
+//! and so on.
 //!
 //! `Earmarks` is the table of all earmarks. Most are added during a *placement*, the pass in which the master assigns
 //! ready tasks to workers. The methods of `ClusterView` tell at which workers an earmark is useful, and
@@ -21,10 +22,17 @@
 //! Now suppose that 2 of the 8 CPUs belong to a *waiting parent*, an attempt that keeps its resources while it waits
 //! for its children. The large task is then *behind parents*. If it kept the other 6 CPUs, the children could not run,
 //! and the parent would never end. So its earmark is *weak*: it blocks only tasks that have no parent, such as further
-//! parents (M5). The earmark of a task that waits for the permits of a limit is weak, too.
+//! parents (M5).
 //!
-//! A task that is behind parents at every worker also returns its permits, because the children may need them. It is
-//! then in no queue and no placement sees it, so `review_earmarks` chooses a worker for it.
+//! # Tasks under limits
+//!
+//! A task that names a limit normally takes its permits first, and only then waits for a worker. It can have an earmark
+//! without permits in two cases:
+//!
+//! * It is behind parents at every worker, and has returned its permits because the children may need them. It is then
+//!   in no queue and no placement sees it, so `review_earmarks` chooses a worker for it.
+//! * It found a worker while other tasks had the permits, and is now a *claimant*: its limits reserve their next
+//!   permits for it. Its earmark keeps the resources free until then. This earmark is weak, too.
 //!
 //! # Invariants
 //!
@@ -47,19 +55,20 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmarks {
-    /// True if `spare_resources` includes the earmarked resources. A task with a time limit may borrow them while the
-    /// earmark still collects, so the master sets this when it sees the first such task.
+    /// True if `spare_resources` counts the earmarked resources as usable by other tasks. A task with a time limit may
+    /// borrow them while the earmark's own task still waits for the rest. So the master sets this when it sees the
+    /// first task with a time limit. Until then, leaving these resources out saves useless searches.
     pub(in crate::master) are_spare: bool,
     /// The earmarks of each worker, in their order.
     by_worker: BTreeMap<NodeId, Vec<Earmark>>,
-    by_task: BTreeMap<TaskId, Earmarker>,
+    by_task: BTreeMap<TaskId, TaskEarmarks>,
     /// The tasks in `by_task` that are members of jobs.
     by_job: BTreeSet<(JobId, TaskId)>,
 }
 
-/// A task that has made an earmark, and still waits.
+/// A task that has made an earmark and still waits, with the workers of its earmarks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Earmarker {
+struct TaskEarmarks {
     task: WaitingTask,
     /// The time of its first earmark.
     since: ClusterTime,
@@ -78,8 +87,8 @@ pub(in crate::master) struct WaitingTask {
 impl Earmarks {
     /// Adds an earmark for a task at a worker. `kept` are the resources that it reserves from the start.
     pub(in crate::master) fn insert(&mut self, node: NodeId, task: WaitingTask, kept: Resources, now: ClusterTime) {
-        let Earmarker { task, nodes, .. } =
-            self.by_task.entry(task.id).or_insert(Earmarker { task, since: now, nodes: Vec::new() });
+        let TaskEarmarks { task, nodes, .. } =
+            self.by_task.entry(task.id).or_insert(TaskEarmarks { task, since: now, nodes: Vec::new() });
         nodes.push(node);
         self.by_worker.entry(node).or_default().push(Earmark::new(task.id, kept));
         self.by_job.extend(task.requirements.job.map(|job| (job, task.id)));
@@ -87,7 +96,7 @@ impl Earmarks {
 
     /// Records whether a task still waits for the permits of its limits, which makes its earmarks weak.
     pub(in crate::master) fn set_lacks_permits(&mut self, task: TaskId, lacks_permits: bool) {
-        for node in self.by_task.get(&task).into_iter().flat_map(|earmarker| &earmarker.nodes) {
+        for node in self.by_task.get(&task).into_iter().flat_map(|entry| &entry.nodes) {
             let own = self.by_worker.get_mut(node).into_iter().flatten().filter(|it| it.task == task);
             own.for_each(|earmark| earmark.lacks_permits = lacks_permits);
         }
@@ -99,19 +108,19 @@ impl Earmarks {
 
     /// Ends the earmark of a task at one worker.
     pub(in crate::master) fn remove_at(&mut self, node: NodeId, task: TaskId) {
-        if let Some(earmarker) = self.by_task.get_mut(&task) {
-            earmarker.nodes.retain(|other| *other != node);
+        if let Some(entry) = self.by_task.get_mut(&task) {
+            entry.nodes.retain(|other| *other != node);
         }
-        let tasks = self.by_worker.entry(node).or_default();
-        tasks.retain(|other| other.task != task);
-        if tasks.is_empty() {
+        let earmarks = self.by_worker.entry(node).or_default();
+        earmarks.retain(|other| other.task != task);
+        if earmarks.is_empty() {
             self.by_worker.remove(&node);
         }
     }
 
     /// Ends the earmarks of a task, and returns their workers.
     pub(in crate::master) fn remove(&mut self, id: TaskId) -> Vec<NodeId> {
-        let Some(Earmarker { task, nodes, .. }) = self.by_task.remove(&id) else { return Vec::new() };
+        let Some(TaskEarmarks { task, nodes, .. }) = self.by_task.remove(&id) else { return Vec::new() };
         if let Some(job) = task.requirements.job {
             self.by_job.remove(&(job, id));
         }
@@ -130,7 +139,8 @@ impl Earmarks {
     }
 
     /// Recomputes the earmarks of a worker after its attempts or its offer have changed. Each earmark is served from
-    /// what the earlier ones leave.
+    /// what the earlier ones leave. `forecast` has the resources in use and the times at which they become free, and
+    /// `resource_holders` describes the attempts that hold them.
     pub(in crate::master) fn update(
         &mut self,
         node: NodeId,
@@ -161,8 +171,8 @@ impl Earmarks {
     /// Returns the earmarks that apply at this time. A weak earmark is suspended in every second period, because a
     /// waiting parent may depend on a task that the earmark blocks, and that would be a deadlock.
     pub(in crate::master) fn in_force(&self, node: NodeId, now: ClusterTime) -> impl Iterator<Item = &Earmark> {
-        let period = move |task| period(now.since(self.by_task[&task].since));
-        self.at(node).filter(move |it| !it.is_weak || period(it.task).is_multiple_of(2))
+        let period_of = move |task| period(now.since(self.by_task[&task].since));
+        self.at(node).filter(move |it| !it.is_weak || period_of(it.task).is_multiple_of(2))
     }
 
     pub(in crate::master) fn task_of(&self, earmark: &Earmark) -> &WaitingTask {
@@ -171,7 +181,7 @@ impl Earmarks {
 
     /// Returns the workers that keep resources for a task.
     pub(in crate::master) fn workers_of(&self, task: TaskId) -> &[NodeId] {
-        self.by_task.get(&task).map_or(&[], |earmarker| &earmarker.nodes)
+        self.by_task.get(&task).map_or(&[], |entry| &entry.nodes)
     }
 
     fn at(&self, node: NodeId) -> impl Iterator<Item = &Earmark> {
@@ -181,7 +191,7 @@ impl Earmarks {
     /// Returns true if a task may earmark this worker. The attempts on its other workers may never end, so it gets
     /// one more in each period.
     pub(super) fn may_add(&self, task: TaskId, node: NodeId, now: ClusterTime) -> bool {
-        self.by_task.get(&task).is_none_or(|Earmarker { since, nodes, .. }| {
+        self.by_task.get(&task).is_none_or(|TaskEarmarks { since, nodes, .. }| {
             !nodes.contains(&node) && nodes.len() <= period(now.since(*since))
         })
     }
@@ -191,11 +201,11 @@ impl ClusterView<'_> {
     /// Returns true if a task with these requirements can start at this worker once enough attempts have ended there.
     pub(in crate::master) fn can_collect(&self, node: NodeId, requirements: &Requirements) -> bool {
         let offer = self.workers.offers().offer(node);
-        // A worker is *ruled out* if it has declined such a task, and another suitable worker has not. It has no *room
-        // at a depth* if it accepts no further task of that nesting level. An earmark would then only block the
-        // children of its waiting parents.
         offer.is_some_and(|offer| requirements.is_met_by(offer))
+            // A worker is ruled out if it has declined such a task, and another suitable worker has not.
             && !self.is_ruled_out(node, requirements)
+            // A worker with waiting parents limits its tasks at each nesting depth. If it accepts no further task at
+            // this depth, an earmark would only block the children of these parents.
             && self.workers[&node].has_room_at_depth(requirements)
     }
 
@@ -241,8 +251,8 @@ impl Master {
     /// permits, which no placement sees.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
         let (cluster, job_room) = (self.cluster_view(now), self.live_tasks.job_room());
-        // A claimant is a task for which its limits reserve their next permits. It keeps its earmark until it gets
-        // them.
+
+        // A claimant keeps its earmark until it gets its permits. `priority_of_claimant` is `None` for any other task.
         let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
             cluster.live_tasks.fresh().priority_of_claimant(*id).is_some()
                 && cluster.workers.earmarks().lacks_permits(*id)
@@ -257,7 +267,7 @@ impl Master {
         // A task that may not start loses all its earmarks. Any other task loses those at which it cannot collect its
         // resources.
         let (mut cannot_start, mut unusable) = (Vec::new(), Vec::new());
-        for Earmarker { task, nodes, .. } in cluster.workers.earmarks().by_task.values() {
+        for TaskEarmarks { task, nodes, .. } in cluster.workers.earmarks().by_task.values() {
             if may_start(task) {
                 unusable.extend(
                     nodes
@@ -269,10 +279,13 @@ impl Master {
                 cannot_start.push(task.id);
             }
         }
+
+        // Find workers for the tasks that have returned their permits.
         let mut new = cluster.earmarks_without_permits();
         new.retain(|(_, task)| may_start(task));
 
-        // Apply the decisions. An earmark or a period may have ended, so other tasks may fit in the next placement.
+        // Apply the decisions. An earmark may have ended, or a weak one may be suspended for a new period. Other tasks
+        // may then fit, so ask for a placement.
         self.needs_placement |= !self.workers.earmarks().by_task.is_empty();
         for task in cannot_start {
             self.workers.end_earmarks(task);

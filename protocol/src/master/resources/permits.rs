@@ -5,10 +5,13 @@
 //! the master reports each task that has found no worker although other tasks could use its permits, and the state
 //! passes the permits on. This is called *passing over* the task, and `propose_passing_over` does it.
 //!
-//! The task must still run eventually, so the state may put it next in line for the permits. The code calls this a
-//! *claim*, which is unrelated to a claim for a lock. If a GPU becomes free while the other tasks still have the
-//! permits, the master grants the task, but the state rejects that grant. `earmark_for_claim` then reserves
-//! (*earmarks*) the GPU, so that it is still free when the permits return.
+//! The task must still run eventually. `earmark_for_claim` takes part in that:
+//!
+//! 1. A GPU becomes free, and the master proposes to grant the task.
+//! 2. The other tasks still have the permits, so the state will reject that grant. But it may reserve the next free
+//!    permits for the task. The code calls this a *claim*, which is unrelated to a claim for a lock.
+//! 3. The master learns that the limit holds the task back, and reserves (*earmarks*) the GPU for it. So the GPU is
+//!    still free when the permits return.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +36,8 @@ impl Master {
     /// this after it has assigned all tasks that it can.
     pub(in crate::master) fn propose_passing_over(&mut self, commands: &mut Vec<Command>) {
         let PassedOver { proposed, is_current } = &mut self.passed_over;
-        // `fresh` has the waiting tasks without an attempt. The contested ones hold permits that other tasks could use.
+        // `fresh` is the master's copy of the state's waiting tasks. The *contested* tasks hold permits that other
+        // tasks could use.
         let Some(contested) = self.live_tasks.fresh().contested() else {
             if !proposed.is_empty() {
                 proposed.clear();
@@ -41,8 +45,8 @@ impl Master {
             return;
         };
 
-        // Wait until the master has read the pending tasks that earlier masters have granted, and check only once after
-        // each applied entry.
+        // A new master first reads the tasks that earlier masters have granted (`has_unread`), and passes over nothing
+        // until then. After that, it checks only once after each applied entry.
         if self.live_tasks.has_unread() || std::mem::replace(is_current, true) || is_on(Bug::WaitsWithPermits) {
             return;
         }
@@ -57,10 +61,10 @@ impl Master {
         );
     }
 
-    /// Handles a task that is held back while its grant is in flight, so that the state will reject the grant. If the
-    /// task is next in line for the permits, this reserves its resources at the worker of that grant. Otherwise another
-    /// task could take them, and the permits would be idle until such resources are free again. No slot is reserved,
-    /// because that could stop all other work on a small worker.
+    /// Handles a task that a limit or a sleep holds back while its grant is in flight, so that the state will reject
+    /// the grant. If the task is next in line for the permits, this reserves its resources at the worker of that grant.
+    /// Otherwise another task could take them, and the permits would be idle until such resources are free again. No
+    /// slot is reserved, because that could stop all other work on a small worker.
     pub(in crate::master) fn earmark_for_claim(&mut self, id: TaskId) {
         if let Some(priority) = self.live_tasks.fresh().priority_of_claimant(id)
             && let Some(node) = self.live_tasks.reserved_for(id)

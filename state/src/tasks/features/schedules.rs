@@ -250,8 +250,8 @@ numbered! {
         /// The skipped ticks by reason, and the event for which the schedule waits.
         5, V4 => pub(crate) tally: Tally,
         6, V7 => pub(crate) last_skip: Option<LastSkip>,
-        /// The time at which a restored or recovered cluster took it over. It stays set as long as the original cluster
-        /// may have run the next tick.
+        /// The time at which a restored or recovered cluster took this schedule over. It stays set while the next tick
+        /// is one that the original cluster may already have run.
         7, V8 => pub(crate) inherited: Option<ClusterTime>,
         /// A summary of the outcomes of its runs.
         8, V8 => pub(crate) runs: RunSummary,
@@ -285,7 +285,7 @@ impl Timing {
 
     /// Returns the date from which [`Timing::after`] must search to find the first tick that is later than both `begin`
     /// and the known tick `tick`. For an interval, that date is the last tick at or before `begin`, so that the later
-    /// ticks do not shift.
+    /// ticks do not shift. For example, with hourly ticks, `tick` at 09:15 and `begin` at 12:00, it is 11:15.
     pub(crate) fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
         match self {
             Self::Every(span) if tick < begin => {
@@ -367,7 +367,8 @@ impl ScheduleDefinition {
         self.on_failure.as_deref().map_or(Ok(()), Hook::check)?;
         // A tick adds data to the task, and must not be refused for that. So the task is checked with these additions.
         let TaskDefinition { spec, plan, options } = self.task(name, None, None);
-        // A task that survives outages may have no limits. That includes the `one_per` key which keeps runs apart.
+        // A task that keeps running during an outage (`survive_outage`) must not have limits. That includes the
+        // `one_per` key which keeps runs apart.
         if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
             return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
         }
@@ -393,7 +394,7 @@ impl ScheduleRecord {
         SCHEDULE_BYTES + (name.len() + self.schedule.size()) as u64
     }
 
-    /// Returns the last task if it has not ended, and does not wait for an operator.
+    /// Returns the previous run if it can overlap with a new one: it has not ended, and does not wait for an operator.
     fn running(&self, tasks: &Tasks) -> Option<TaskId> {
         // After a restore or a recovery, a task that may already have run is *in doubt*, and is held for an operator.
         // Such a task does not block later ticks.
@@ -431,6 +432,7 @@ impl ScheduleRecord {
 impl TickSubmitter<'_, '_> {
     fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
         task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
+        // Check the quota of the task's prefix. `submit_one` then checks the quota of the cluster.
         self.tasks.check_ceiling(&task, self.ceilings)?;
         self.tasks.submit_one(task, None, self.pauses, (&mut self.room, &mut self.share), self.step)
     }
@@ -498,9 +500,11 @@ impl Schedules {
                 // interval does not begin again.
                 let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if has_same_timing { old.next.min(next) } else { next };
-                // If the clock was set back, the schedule has gone back, too, and `returned_from` is the tick that it
-                // had reached before. The ticks before that one must not count as missed if the clock jumps forward
-                // again. That matters only with the same timing, and while that tick is still ahead.
+
+                // Suppose that a schedule has reached its tick at 12:00, and the clock is set back to 08:00. The
+                // schedule then goes back, too, and remembers 12:00 in `returned_from`. If the clock jumps forward
+                // again, the ticks before 12:00 must not count as missed. That matters only with the same timing, and
+                // while the remembered tick is still ahead.
                 let returned_from = old.tally.returned_from.filter(|date| has_same_timing && *date > next);
                 // The failure of a hook is remembered only while the schedule has the same hook.
                 let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);
@@ -552,6 +556,7 @@ impl Schedules {
             .and(record.runs.check_known())
             .and(record.schedule.on_failure.as_deref().map_or(Ok(()), Hook::check));
         let is_sound = !self.records.contains_key(&name) && name.len() <= MAX_KIND && known.is_ok();
+        // An invalid record is inserted, too. That does no harm, because the whole image is then rejected.
         self.insert(name, Arc::unwrap_or_clone(record));
         is_sound
     }

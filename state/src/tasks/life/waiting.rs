@@ -10,8 +10,11 @@
 //! future queues counts already. So their release needs no more quota than their submission did.
 //!
 //! The state makes the master's copy with the methods `with`, `with_jobs`, `with_plans` and `with_version`. They add
-//! further facts that the master needs, in fields that stay empty in the original. A task's position in its queue is a
-//! pair of its priority and its id.
+//! further facts that the master needs, in fields that stay empty in the original.
+//!
+//! The first methods keep the queues and their counters up to date. Most others are simple queries for the master,
+//! except for `for_workers`, which finds the queues that the free workers can serve. A task's position in its queue is
+//! a pair of its priority and its id.
 //!
 //! # Invariants
 //!
@@ -65,7 +68,8 @@ pub struct WaitingTasks {
     jobs: OrdMap<JobId, i64>,
     /// The version of the cluster. Only the master's copy has it.
     version: Version,
-    /// The facts that decide which tasks need a free slot to be granted, and so cannot be prefetched.
+    /// The tasks that are granted only to a worker with a free slot, and so cannot be prefetched: the at-most-once
+    /// tasks (`at_most_once`), and the tasks with a deadline (`planned`) or with limits (`limited`).
     slot_bound: SlotBound,
     /// The tasks that have no permits because no worker can run them. Only the master's copy has them.
     blocked: BlockedTasks,
@@ -85,7 +89,7 @@ impl WaitingTasks {
         }
         let has_resources = !requirements.resources.is_empty();
         // `has_share` is true for tasks with a submitter or a tenant.
-        let (has_tenant, limit) = (requirements.has_share(), requirements.time_limit(task.spec()));
+        let (has_tenant, time_limit) = (requirements.has_share(), requirements.time_limit(task.spec()));
         let queue = match self.queues.get_mut(&requirements) {
             Some(queue) => queue,
             None => self.queues.entry(Arc::new(requirements)).or_default(),
@@ -99,9 +103,9 @@ impl WaitingTasks {
         }
 
         // Add the task, and count it unless it was in the queue already.
-        let is_new = queue.insert(position, limit);
+        let is_new = queue.insert(position, time_limit);
         self.len += usize::from(is_new);
-        self.with_time_limit += usize::from(is_new && limit.is_some());
+        self.with_time_limit += usize::from(is_new && time_limit.is_some());
         if task.spec().delivery == Delivery::AtMostOnce {
             // Such a task is never prefetched. The second part of a position is the task's id.
             self.slot_bound.at_most_once.insert(position.1);
@@ -112,8 +116,8 @@ impl WaitingTasks {
     pub(super) fn remove(&mut self, task: &Record) -> bool {
         let requirements = task.requirements();
         let Some(queue) = self.queues.get_mut(&requirements) else { return false };
-        let (limit, was_there) = (queue.time_limit(task.queue_position()), queue.remove(task.queue_position()));
-        self.with_time_limit -= usize::from(was_there && limit.is_some());
+        let (time_limit, was_there) = (queue.time_limit(task.queue_position()), queue.remove(task.queue_position()));
+        self.with_time_limit -= usize::from(was_there && time_limit.is_some());
         self.len -= usize::from(was_there);
         if task.spec().delivery == Delivery::AtMostOnce {
             self.slot_bound.at_most_once.remove(&task.queue_position().1);
@@ -206,7 +210,8 @@ impl WaitingTasks {
         let mut added = Vec::new();
         let mut last = None;
         for spec in specs {
-            // Most tasks of a submission need the same, and a comparison is cheaper than a copy.
+            // Skip a task with the same requirements as the previous one, which is the usual case. Comparing the fields
+            // from which the requirements are built is cheaper than building them.
             let parts = (&spec.kind, &spec.needs, spec.retries == 0);
             if last.replace(parts) == Some(parts) {
                 continue;
@@ -350,10 +355,14 @@ impl WaitingTasks {
             all.retain(|(requirements, _)| !self.pauses.is_paused(&requirements.kind));
             return all;
         }
-        // A beginning is a task type with a first label that a worker offers. The map is sorted by these two, so the
-        // queues with one beginning are adjacent.
+
+        // List the *beginnings* that the workers offer: the pairs of a task type and a label. The map is sorted by task
+        // type and first label, so the queues that start with one such pair are adjacent.
         let beginnings = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
-        // `visit` takes a function that lists the queues from a given key on, as pairs of a key and an item to return.
+
+        // `visit` walks the queues with one beginning. It does not know this map, so it takes a function that lists the
+        // queues from a given key on. For each queue, that function yields its key, and the value that `visit` should
+        // return for it.
         let queues_from = move |requirements: Requirements| {
             self.queues
                 .range::<_, Requirements>(requirements..)

@@ -6,11 +6,14 @@ task of a job and are part of a child's idempotency key. So the names travel in 
 The header begins with the task type, because a hook in a worker of release 0.8.0 may copy it to a task of another type,
 where it must be ignored.
 
-A *seal* may follow the names. It is a JSON object with the :mod:`.claims` of the caller (its statements about how the
-arguments match their annotations), and a checksum of the input. An operator can replace the input but not the header,
-and the checksum then shows that the header is outdated. With the shortest seal, the header above becomes
-``purge(-, -, dry_run, {"input":"3610a686"})``. A caller that has submitted the task by the name of its type does not
-know the annotations, and writes ``"by_name":true`` instead of claims.
+A *seal* may follow the names, as in ``purge(-, -, dry_run, {"input":"3610a686"})``. It is a JSON object with:
+
+* ``input``, a checksum of the input. An operator can replace the input but not the header, and the checksum then shows
+  that the header is outdated.
+* The caller's :mod:`.claims`, if it has any. They list the arguments that do not match the caller's own annotations,
+  such as a string for an ``int``. If the worker finds any other mismatch, it runs another version of the code.
+* ``"by_name":true`` instead of claims, if the caller has submitted the task by the name of its type, and so does not
+  know the annotations.
 
 The seal has no header of its own, because workers of earlier releases hide only ``tenure-names`` from the application,
 and need it to recognise a call from Python. They take the seal for the name of an argument that the call lacks.
@@ -42,8 +45,8 @@ class Header(NamedTuple):
     def contents(self, payload: bytes) -> tuple[Names | None, Claims | None]:
         """Return the names and the claims, or neither if the seal belongs to an input that has been replaced.
 
-        The claims are ``None`` if there is no seal, or if the caller did not know the function. They are empty if the
-        seal has only the checksum.
+        Claims of ``None`` mean that nothing is known: there is no seal, or the caller did not know the function. Empty
+        claims mean that the caller has checked its arguments, and has nothing to report.
         """
         if not self.seal:
             return self.names, None
@@ -103,6 +106,8 @@ def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str
     # A character has at most four bytes, so a short header fits without being measured.
     if "headers" not in new or (not own and len(headers[HEADER]) < HEADER_BYTES_MAX // 4):
         return headers
+
+    # Keep the headers if they fit or have no seal to drop. Otherwise write the names again without the seal.
     size = sum(len(f"{name}{value}".encode(errors="replace")) for name, value in headers.items())
     header = header_in(headers, new["kind"])
     if not header or not header.seal or (len(headers) <= HEADERS_MAX and size <= HEADER_BYTES_MAX):

@@ -6,10 +6,13 @@ request immediately, and forward it slowly. For such a request, a sign of life o
 ``tenure`` command follows the same rules.
 
 A ``Line`` serves one exchange of a request and its response, and counts all times from the start of that exchange.
-``_time_left`` has the whole rule. The deadline is ``limit`` plus the time ``gained`` by progress. With a limit of 5 s
-and a large upload whose last byte moved after 40 s, the deadline is at 45 s. If the node has shown that it reaches the
-master, the later deadline ``_extended_to`` may apply instead. ``_call_with_limit`` waits in short intervals, and
-between them ``_check_progress`` updates these values.
+``_time_left`` computes the deadline, which is ``limit`` plus the time ``gained`` by progress. With a limit of 5 s and a
+large upload whose last byte moved after 40 s, the deadline is at 45 s. ``_call_with_limit`` waits in short intervals.
+Between them, ``_check_progress`` looks for three reasons to move the deadline:
+
+1. The kernel's send queue has changed, so bytes are still leaving.
+2. A proxy may still be forwarding the request, and the node responds to a probe on another connection.
+3. The request has been sent, and the node shows that it reaches the master, so a commit is probably just slow.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ class Line:
         #: The numbers of bytes to send, and of bytes received.
         self._to_send = self._received = 0
         #: The bytes in the kernel's send queue at the last check.
-        self._queued: int | None = None
+        self._send_queue_bytes: int | None = None
         #: The times of the last byte and of the last sign of life, in seconds since the start of the exchange.
         self._progress_at = self._alive_at = 0.0
 
@@ -66,6 +69,7 @@ class Line:
 
         Each ``RATE_MIN`` bytes earn at most one second, so a trickle cannot extend the limit forever.
         """
+        # This is the time of the last progress, capped by what the transferred bytes have earned.
         return min(max(self._progress_at, self._alive_at), (self._to_send + self._received) // RATE_MIN)
 
     def sendall(self, data: bytes) -> None:
@@ -100,22 +104,24 @@ class Line:
 
     def _check_progress(self) -> None:
         """Check for progress that the socket calls do not show: a shrinking send queue, or a sign of life."""
-        before, self._queued = self._queued, _unacknowledged(self._connection)
-        if before not in (None, self._queued):
+        before, self._send_queue_bytes = self._send_queue_bytes, _unacknowledged(self._connection)
+        if before not in (None, self._send_queue_bytes):
             self._progress_at = self._elapsed()
 
-        # A proxy may still be forwarding the request if a slow one would need this long for its size, and the last
-        # progress is recent enough. Then the node is probed once a quarter of the limit has passed.
+        # A proxy may still be forwarding the request, until the slowest proxy would have finished a request of this
+        # size, but only for a limited time after the last progress. In that case, probe the node once a quarter of the
+        # limit has passed.
         left = self._time_left()
-        may_be_buffered = self._elapsed() < min(self._to_send // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
+        buffered_until = min(self._to_send // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
+        may_be_buffered = self._elapsed() < buffered_until
         if may_be_buffered and 0 < left <= 0.75 * self._limit and self._is_alive(left):
             self._alive_at = self._elapsed()
 
         # After half of the limit, a node that reaches the master gets more time, unless the deadline is already at
-        # `longest`. After one failed check, the node is not asked again.
+        # `longest`, apart from rounding errors. After one failed check, the node is not asked again.
         left = self._time_left()
         is_check_due = 0 < left <= self._limit / 2 and self._elapsed() + left < self._longest - 0.001
-        if self._has_master and is_check_due and not self._queued:
+        if self._has_master and is_check_due and not self._send_queue_bytes:
             if self._has_master(left):
                 self._extended_to = min(self._elapsed() + self._limit, self._longest)
             else:

@@ -24,6 +24,9 @@ The methods are in three groups, one for each thread:
 3. ``_maintain_lease`` calls ``_send_heartbeats`` while there is a lease, and ``_survive_outage`` afterwards. Both may
    call ``_move``.
 
+All these threads share the state of the registration and of its pool, under the one lock ``_changed``. Each name that
+begins with ``knows_`` says whether the present node is recent enough to understand an optional part of a request.
+
 An attempt that waits *lends* its slot, so that a poll can fill it with another task. A *parent* is an attempt that
 waits for other tasks. A fourth thread, ``Waits.watch``, looks after the attempts that wait.
 """
@@ -73,8 +76,9 @@ class Registration:
         self._last_fence = 0
         #: The fences of the last attempts that have ended.
         self._ended_fences: deque[int] = deque(maxlen=ENDED_MAX)
-        #: The number of poll responses that were read. As the key of a poll, it tells the node if a response was lost.
-        self._responses_read = 0
+        #: The idempotency key of the next poll. It increases when a response is accepted, so a repeated key tells the
+        #: node that its last response was lost, and must be sent again.
+        self._poll_key = 0
         #: The last error of a poll that was noted.
         self._last_poll_error = ""
         self._poll_failures = PollFailures(self._ttl)
@@ -91,7 +95,7 @@ class Registration:
         self._is_draining = False
         self._drain_lock = threading.Lock()
         #: The value of ``link.moves`` when a node last confirmed the drain. After a move, the next node must be told.
-        self._drained_at: int | None = None
+        self._moves_at_drain: int | None = None
         #: Set when the registration has ended permanently, because its lease is lost or the worker has left.
         self._has_ended = threading.Event()
         #: The time in seconds that functions get to end before the lease runs out.
@@ -125,10 +129,15 @@ class Registration:
     def _running(self) -> list[Run]:
         """Return the attempts of this registration whose functions have not ended."""
         with self._changed:
+            # The pool may still have attempts of an earlier registration. Each attempt is owned by the object that
+            # reports it.
             return [run for run in self._pool.runs() if run.owner is self._reports]
 
     def _expected_results(self) -> int:
-        """Return the number of results that are likely to follow soon after the result of a short attempt."""
+        """Return the number of results that are likely to follow soon after the result of a short attempt.
+
+        ``_batches`` asks this to decide whether it is worth waiting for further results before it sends a request.
+        """
         if self._pool.has_prefetched:
             return WANTED_MAX
         with self._changed:
@@ -173,9 +182,10 @@ class Registration:
     def _room(self) -> int:
         """Return the number of attempts that a poll may ask for."""
         # No poll is sent during a move, or before the present node knows of the drain.
-        if not self.link.is_settled.is_set() or (self._is_draining and self._drained_at != self.link.moves):
+        if not self.link.is_settled.is_set() or (self._is_draining and self._moves_at_drain != self.link.moves):
             return 0
-        # The node lets at most `lent_max` attempts lend their slots.
+        # The pool counts the slot of every waiting attempt as free. But the node lets at most `lent_max` attempts lend
+        # their slots, so subtract the excess.
         return self._pool.room() - max(0, self._pool.waiting() - self.link.lent_max)
 
     def _next_poll(self) -> dict[str, Any] | None:
@@ -188,9 +198,9 @@ class Registration:
         lent = [run for run in self._pool.runs() if run.is_waiting][: self.link.lent_max]
         if lent:
             body["waiting"] = [run.start.fence for run in lent]
-        # A suspended coroutine needs no slot, and there are few of them. So it is not listed as a parent, and its slot
-        # may be lent to any task. During a drain it is listed, because a worker that stops gets tasks only for its
-        # parents.
+        # The slot of a listed parent is lent only to tasks that parents may need. A suspended coroutine
+        # (`is_suspended`) needs no slot, and there are few of them. So it is not listed as a parent, and its slot may
+        # be lent to any task. During a drain it is listed, because a worker that stops gets tasks only for its parents.
         parents = [run.start.fence for run in lent if run.is_parent and (self._is_draining or not run.is_suspended)]
         if parents and self.link.knows_parents:
             body["parents"] = parents
@@ -204,7 +214,7 @@ class Registration:
         # The node may hold the poll for this time. It is short, so that a worker that stops does not wait for long.
         wait = min(DRAIN_WAIT if self._is_draining else 1.0, self._ttl / 2)
         try:
-            key = {"Idempotency-Key": str(self._responses_read)}
+            key = {"Idempotency-Key": str(self._poll_key)}
             body = {**body, "wait_ms": int(wait * 1000)}
             options = {
                 "headers": key,
@@ -233,9 +243,10 @@ class Registration:
         with self._changed:
             if self.link.moves != moves or self._has_no_lease():
                 return True  # The next node does not know that the worker has these attempts.
-            self._responses_read += 1
+            self._poll_key += 1
             self._pool.has_prefetched = polled.get("has_more", False)
             new = [given for given in polled["tasks"] if given["fence"] not in self._held]
+            # These attempts have already run and ended here. The first comparison usually saves the search.
             repeated = [
                 given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended_fences
             ]
@@ -257,16 +268,22 @@ class Registration:
         return not repeated
 
     def _recover(self, error: TenureError, moves: int) -> bool:
-        """Handle a failed poll. Returns false if the worker should end its registration."""
-        if self._poll_failures.note_failure(moves, self._renewed_at) and moves == self.link.moves:
+        """Handle a failed poll. Returns false if the worker should end its registration.
+
+        ``moves`` is the value of ``link.moves`` when the poll was built. If it has changed, a move has begun since.
+        """
+        # A remedy is due if polls have failed for half a lease, although a heartbeat has succeeded in that time.
+        is_remedy_due = self._poll_failures.note_failure(moves, self._renewed_at)
+        if is_remedy_due and moves == self.link.moves:
             trouble = f"polls fail although heartbeats reach the node at {self.link.node}: {error.message}"
             # The remedies alternate: each odd one is a move, and each even one hands attempts back.
             if self.link.can_move and self._poll_failures.remedies % 2:
                 self.link.call_for_move(moves, trouble)
             elif self._held:
                 self._notes.event(f"{trouble}; hands back the tasks that it has not received")
-                # For a poll with a new key, the node ends the attempts that are not in `held`.
-                self._responses_read += 1
+                # A new key makes the node give up the response that does not get through. It then takes back the
+                # attempts that the next poll does not list in `held`.
+                self._poll_key += 1
             else:
                 self._notes.event(f"{trouble}; hands back its tasks, and registers again")
                 return False
@@ -368,11 +385,11 @@ class Registration:
     def _announce_drain(self) -> bool:
         """Tell the present node that the worker stops. Returns true if the node knows it."""
         moves = self.link.moves
-        if self._drained_at != moves and self.link.is_settled.is_set():
+        if self._moves_at_drain != moves and self.link.is_settled.is_set():
             with suppress(TenureError):  # Attempts that the node gives to this worker are handed back at its end.
                 self.link.ask("drain", {}, timeout=self._ttl / 4)
-                self._drained_at = moves
-        return self._drained_at == moves
+                self._moves_at_drain = moves
+        return self._moves_at_drain == moves
 
     # ---- the lease ----
 
@@ -426,7 +443,8 @@ class Registration:
             with self._changed:
                 progress = [shown._asdict() for run in runs.values() if (shown := self._pool.progress(run))]
             body = {"held": list(runs), "wait_ms": int(wait * 1000), "progress": progress}
-            # These are the attempts that the present node, and not an earlier one, has ordered to stop.
+            # `moves_at_stop` is the value of `link.moves` when a node ordered the attempt to stop. So these are the
+            # attempts that the present node, and not an earlier one, has ordered to stop.
             stopping = [fence for fence, run in runs.items() if run.moves_at_stop == self.link.moves]
             if stopping and self.link.knows_stopping:
                 body["stopping"] = stopping
@@ -447,7 +465,7 @@ class Registration:
                 return  # The response is too late, because functions may have been stopped meanwhile.
             self._renew(sent_at)
             if orders["stop"]:
-                self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
+                self._stop_by_order([runs[fence] for fence in orders["stop"] if fence in runs])
 
             # Move although the heartbeat has succeeded, if the node is shutting down, other requests fail, or an
             # earlier try is unresolved. No heartbeat is sent during the search, so it gets only a quarter of the TTL.
@@ -470,17 +488,21 @@ class Registration:
             self._pool.stop([run for run in self._running() if run.is_stopped], self._stop_at + self._margin - now())
         while self.link.can_move:
             self._stop_late()
+
+            # Give up each attempt whose time to survive has passed. For an ordinary attempt, that time is zero.
             with self._changed:
                 for run in self._held.values():
                     if not run.is_given_up and now() >= self._stop_at + run.start.survives:
                         run.is_given_up = True
-                        self._stop_in_time(run)
+                        self._stop_for_lost_lease(run)
                 survival_times = [run.start.survives for run in self._held.values() if not run.is_given_up]
                 if not survival_times:
                     break
                 self.link.is_settled.clear()
                 kill_times = [self._pool.kill_by(run) for run in self._running() if run.is_given_up]
-            # A move hands back the attempts that were given up, so wait until their functions have ended.
+
+            # Try to move, until the next survivor must be given up. A move hands back the attempts that were given up,
+            # so first wait until their functions have ended.
             if kill_times and now() < max(kill_times) + KILL_TIME:
                 self._has_ended.wait(0.05)
             elif not self._move(self._stop_at + min(survival_times), is_after_lease=True):
@@ -499,17 +521,19 @@ class Registration:
             for run in self._held.values():
                 # A `timeout` of 0 means no limit. The node gets `ORDER_TIMEOUT` to order the stop itself.
                 has_timed_out = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
-                if has_timed_out and run.start.survives and run.moves_at_stop is None and not run.has_outcome:
-                    # A late attempt fails, whatever it returns. One that was already stopping keeps its earlier reason.
+                has_stop_order = run.moves_at_stop is not None
+                if has_timed_out and run.start.survives and not has_stop_order and not run.has_outcome:
+                    # `is_late` makes the attempt fail, whatever it returns. An attempt that was already stopping keeps
+                    # its earlier reason.
                     run.is_late |= not run.is_stopped
                     self._pool.stop([run], min(GRACE, self._ttl / 2))
 
-    def _stop_in_time(self, run: Run) -> None:
+    def _stop_for_lost_lease(self, run: Run) -> None:
         """Stop a function, and kill it before the lease and its time to survive an outage have run out."""
         # The grace period is the margin, less the time by which this stop is already overdue.
         self._pool.stop([run], self._margin + min(0.0, self._stop_at + run.start.survives - now()))
 
-    def _stop(self, runs: list[Run]) -> None:
+    def _stop_by_order(self, runs: list[Run]) -> None:
         """Stop attempts at the order of the node."""
         with self._changed:
             for run in runs:
@@ -523,6 +547,7 @@ class Registration:
 
         ``is_after_lease`` says that the lease has ended, and that only survivors are left.
         """
+        # The search for a node stops at `until`, but a request to a node that was found may take until `end`.
         end = until if is_after_lease else self._stop_at
         try:
             sent_at = self.link.move(self._begin_move, until, end) if self.link.can_move else None
@@ -559,7 +584,7 @@ class Registration:
             self._has_ended.set()
             self.link.can_move = False
             for run in self._held.values():
-                self._stop_in_time(run)
+                self._stop_for_lost_lease(run)
             self._changed.notify_all()
         return had_lease
 

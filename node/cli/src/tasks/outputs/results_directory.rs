@@ -9,6 +9,9 @@
 //! could mistake for new results. So they are listed at the start, and each file that this run writes, removes or
 //! recognizes is taken off that list (`forget`). `warnings` names the files that are left.
 //!
+//! A `CommandOutput` is the parsed result of one task. Its `report` has the inline output, and its `files` have the
+//! lengths and hashes of the outputs on nodes. Read `save` first.
+//!
 //! # Invariants
 //!
 //! * A file gets its name only when it is complete. `N.out` is the whole stdout of a command that has succeeded.
@@ -84,12 +87,15 @@ impl ResultsDirectory {
         is_done: bool,
         command: &CommandOutput,
     ) -> Result<(), OutputError> {
+        // Fetch all files of the line into drafts before any existing file is replaced.
         let (names, mut drafts) = (names_of(line, is_done, command), Vec::new());
         for &name in &names {
             if !self.is_up_to_date(name, command).await.unwrap_or(false) {
                 drafts.push((name, self.fetch(outputs, command, name).await?));
             }
         }
+
+        // The index gets an entry for the first name, which is the file for stdout.
         let saved = self.replace(line, &names, drafts).and_then(|()| results_index::add(&self.path, names[0], input));
         saved.map_err(|error| OutputError::Other(unwritable(&self.path, &error)))?;
         self.has_indexed.set(true);
@@ -97,7 +103,8 @@ impl ResultsDirectory {
         command.check_whole()
     }
 
-    /// Notes the files that an earlier run has saved for this command, so that no warning takes them for another job's.
+    /// Takes the files of a line off the list of earlier files, if they already contain this command's output. They are
+    /// valid results, so they need no warning.
     pub(crate) async fn recognize(&self, line: u64, is_done: bool, command: &CommandOutput) {
         for name in names_of(line, is_done, command) {
             if self.is_up_to_date(name, command).await.unwrap_or(false) {
@@ -113,7 +120,8 @@ impl ResultsDirectory {
         paths.into_iter().filter(|path| path.is_file()).collect()
     }
 
-    /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
+    /// Returns the files of a saved line if they are complete. They are not if stderr is a file on a node that could
+    /// not be fetched, so that `N.err` has only its inline end.
     pub(crate) async fn whole_files(&self, line: u64, is_done: bool, command: &CommandOutput) -> Option<Vec<PathBuf>> {
         let stderr = ResultFileName { line, ending: Ending::Err };
         let is_whole =
@@ -144,14 +152,14 @@ impl ResultsDirectory {
     /// Returns true if a file has exactly the command's stdout or stderr, according to its name. The task's result
     /// contains that output or its hash, so no node is asked.
     async fn is_up_to_date(&self, name: ResultFileName, command: &CommandOutput) -> io::Result<bool> {
-        let (path, stored, inline) =
-            (self.path_of(name), command.files.of(name.stream()), command.inline(name.stream()));
+        let path = self.path_of(name);
+        let (on_node, inline) = (command.files.of(name.stream()), command.inline(name.stream()));
         let found = fs::metadata(&path)?;
-        if !found.is_file() || found.len() != stored.map_or(inline.len() as u64, |stored| stored.bytes) {
+        if !found.is_file() || found.len() != on_node.map_or(inline.len() as u64, |file| file.bytes) {
             return Ok(false);
         }
-        match stored {
-            Some(stored) => Ok(stored.matches(&hash_of(&path).await?)),
+        match on_node {
+            Some(file) => Ok(file.matches(&hash_of(&path).await?)),
             None => Ok(fs::read(&path)? == inline),
         }
     }
@@ -204,6 +212,7 @@ impl ResultsDirectory {
         let old = fs::symlink_metadata(target).ok().filter(Metadata::is_file);
         let permissions = Permissions::from_mode(if old.is_some() { PRIVATE } else { USUAL });
         let draft = tempfile::Builder::new().prefix(".tenure-").permissions(permissions).tempfile_in(&self.path)?;
+        // `copy_access` returns false if it had to give the draft fewer permissions than the old file has.
         if let Some(old) = old
             && !copy_access(target, &old, draft.as_file(), old.permissions().mode() & 0o777)?
         {

@@ -69,15 +69,20 @@ impl Args {
     /// Returns the task, and true if its output can be read while it runs.
     async fn task(&self, cluster: &Cluster, output: &Output) -> Result<(NewTask, bool), Diagnostic> {
         let settings = self.submission.settings(exec::KIND, cluster, output).await?;
-        // `known` says which fields of a command's payload the cluster's version supports.
+
+        // Build the payload, the task's input, in stages. `known` says which of its optional fields the cluster's
+        // version supports: `places` is for preferred and home directories, `short_result` keeps only the last lines of
+        // stdout in the result, and `split_log` keeps a log of each output stream, which allows live output.
         let known @ KnownFields { places, short_result, split_log, .. } = KnownFields::of(cluster).await?;
         let payload = self.submission.command_options.base_payload(self.command.clone(), places)?;
+        // Add the exported variables, the files that a build rule needs and makes, and stdin.
         let payload = self.submission.command_options.complete(payload, &settings, known);
         let mut payload = ExecPayload { short_result, split_log, ..payload };
         self.files.add_to(&mut payload, known)?;
         if !self.no_stdin {
             input::add_stdin(&mut payload, output).await?;
         }
+        // Upload the files of `--send`, and name them in the payload.
         let payload = self.submission.command_options.files.upload(None, cluster, output).await?.add_to(payload);
         Ok((command_task(&payload, &NewTask { retries: settings.retries.or(Some(0)), ..settings }), split_log))
     }
@@ -115,14 +120,15 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         }
     };
 
-    // Print its output until it ends, or until this program stops waiting.
+    // Print its output until it ends, in which case the first branch returns from this function. Every other outcome
+    // means that this program stops waiting early, and yields the exit code or the error for that.
     let mut printing = TaskPrinter { id, is_fresh, is_live, may_repeat, frame: frame.clone() }.start();
     let early_exit = tokio::select! {
         biased;
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
             Ok(ended) => {
                 // If the command has failed on its own, the build tool decides what happens to the target, because it
-                // may ignore the failure.
+                // may ignore the failure. `refresh` lets this machine see what the command has written over NFS.
                 if exit::was_interrupted(&ended.task) { remove_changed_targets() } else { targets.refresh() }
                 session.end().await;
                 let exit = exit::report(&ended, output);
@@ -133,6 +139,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
                 }
                 return Ok(exit);
             }
+            // The printing has failed.
             Err(exit) => Ok(exit),
         },
         exit = interrupts.next() => Ok(exit),
@@ -147,6 +154,9 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         output.note(format!("{id} is not cancelled, because it has a --key; `tenure cancel {id}` cancels it"));
         return early_exit;
     }
+
+    // Cancel the task, and wait until it has stopped. A second signal ends that wait, unless it is only an immediate
+    // duplicate of the first one.
     let second_signal = async {
         interrupts.skip_repeats().await;
         interrupts.next().await
@@ -159,7 +169,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     early_exit
 }
 
-/// Submits the task. Returns its id, and true unless the idempotency key has led to an earlier task.
+/// Submits the task. Returns its id, and true if it is a new task. It is not if `--key` names an earlier one.
 async fn record(
     task: NewTask,
     key: Option<String>,
@@ -174,6 +184,7 @@ async fn record(
         None => session.prefix().await?,
     };
     let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
+    // Refuse a key that belongs to an earlier task of another type.
     submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded, cluster).await?;
     recorded.note.iter().for_each(|note| output.note(note));
     Ok((parse_response_id(&recorded.id)?, is_attached || recorded.fresh))

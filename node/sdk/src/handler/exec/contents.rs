@@ -63,25 +63,30 @@ type InodeChange = (u64, [i64; 2]);
 impl DirectoryContents {
     /// Fills an empty directory with the files of these archives, and with the directories for the returned paths.
     pub(super) fn unpack(root: &Path, archives: Vec<NamedUpload>, returned: &[Word]) -> io::Result<Self> {
-        let names = returned.iter().map(name_of).collect::<io::Result<Vec<_>>>()?;
-        let mut unpacker = Unpacker::new(root, &names)?;
-        for (archive, sent) in archives {
-            unpacker.add(archive, sent.as_ref().map(label_of).unwrap_or_default())?;
+        let returned_names = returned.iter().map(checked_name).collect::<io::Result<Vec<_>>>()?;
+
+        // Unpack the archives, and create the directories into which the command will write the returned paths.
+        let mut unpacker = Unpacker::new(root, &returned_names)?;
+        for (archive, sent_name) in archives {
+            unpacker.add(archive, sent_name.as_ref().map(label_of).unwrap_or_default())?;
         }
         let unpacked = Arc::new(unpacker.finish()?);
-        returned.iter().zip(&names).try_for_each(|(path, name)| create_parent_directory(root, path, name))?;
-        // The files are older than any write of the command, so even a coarse clock shows a change.
+        returned.iter().zip(&returned_names).try_for_each(|(path, name)| create_parent_directory(root, path, name))?;
+
+        // Record the state of the sent files that could be returned, which are the ones that the unpacker has hashed.
+        // They are older than any write of the command, so even a coarse clock shows a change.
         let hashed = unpacked.files.iter().filter_map(|(name, file)| Some((name, file.sha256?)));
         let sent = hashed
             .map(|(name, sha256)| SentFile::read(&root.join(name), sha256).map(|file| (name.clone(), file)))
             .collect::<io::Result<_>>()?;
+        // Also record the state of the names that are links to one file on the client, but separate copies here.
         let linked =
             unpacked.link_groups.iter().flatten().map(|name| (name.clone(), stamp_at(&root.join(name)))).collect();
         Ok(Self {
             root: root.to_owned(),
             sent,
             linked,
-            returned: names,
+            returned: returned_names,
             top_level_names: names_in(root).collect(),
             unpacked,
         })
@@ -145,11 +150,13 @@ impl SentFile {
     }
 }
 
+/// Returns the facts about an upload that travel in the task instead of the archive, such as its name.
 fn label_of(sent: &SentName) -> Label<'_> {
     Label { name: Some(Path::new(&sent.name.0)), source: sent.source.as_ref(), modified_ns: sent.modified_ns }
 }
 
-fn name_of(Word(returned): &Word) -> io::Result<PathBuf> {
+/// Converts a returned path to a name in the directory, and refuses a path that could lead out of it.
+fn checked_name(Word(returned): &Word) -> io::Result<PathBuf> {
     tarball::inner_name(Path::new(returned)).ok_or_else(|| {
         io::Error::new(ErrorKind::InvalidData, "a returned path must be relative, and must not contain `..`")
     })
@@ -187,6 +194,7 @@ fn is_cache(name: &OsStr) -> bool {
     ["__pycache__", ".pytest_cache", ".mypy_cache", ".ruff_cache"].iter().any(|cache| name == *cache)
 }
 
+/// Returns the task's error for a returned path that cannot be listed.
 fn failure(name: &Path, error: &io::Error) -> TaskError {
     match error.kind() {
         ErrorKind::NotFound => {

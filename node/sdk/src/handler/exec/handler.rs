@@ -1,17 +1,23 @@
 //! The handler of `exec` tasks: it starts the command, and takes its output and effects as the result of the task.
 //!
-//! A command reports back through three files, whose paths it gets in environment variables (`ReportFiles`): the
-//! *effects* on keys and counters that are committed with its result, its progress, and its waits for other tasks. The
-//! handler checks the last two while the command runs, and reads the effects after its end.
+//! `run` calls `attempt`, which creates the command's report files and removes them afterwards. In between,
+//! `run_command` prepares the *workspace*, the directory with the files that were sent with the task, and lets the
+//! `CommandRunner` execute the command.
+//!
+//! # Report files
+//!
+//! A command reports back through three files, whose paths it gets in environment variables (`ReportFiles`). For
+//! example, `echo '{"add":"sent"}' > "$TENURE_EFFECTS"` adds to a counter when the result is committed. The other two
+//! files are for its progress and for its waits for other tasks. The handler checks these two while the command runs,
+//! and reads the effects after its end. When its disk is short of space, the node *evicts* large files from the
+//! directory of the report files: it empties or removes them.
+//!
+//! # Declines
 //!
 //! A node *declines* an attempt that it cannot start, which uses no retry. A decline is *optional* if the node could
-//! try to run the command after all, for example without its preferred directory.
-//!
-//! `run` calls `attempt`, which creates the report files and removes them afterwards. In between, `run_command`
-//! prepares the *workspace*, the directory with the files that were sent with the task, and lets the `CommandRunner`
-//! execute the command. `may_pass_on` is true if the attempt may be left to another node, which allows optional
-//! declines. When its disk is short of space, the node *evicts* large files from the directory of the report files: it
-//! empties or removes them.
+//! run the command after all, for example without its preferred directory. The node makes optional declines only while
+//! `may_pass_on` is true, which means that the attempt may be left to another node. `TaskError::decline` returns
+//! `Some(true)` for an optional decline, `Some(false)` for any other decline, and `None` for a failure.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
@@ -192,12 +198,13 @@ impl ExecHandler {
             cx.grace() / 5 * 4
         };
         // The buffers that capture stdout and stderr. With a store, output that is too large for a result goes there.
-        let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
+        let capture = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
         // `meter` measures the command's peak use of resources.
         let (meter, has_resources) = (PeakUsage::new(cx.resources()), !cx.resources().is_empty());
         // This guard keeps the resources reserved until all processes have ended, even if the handler is dropped.
         let hold = has_resources.then(|| cx.hold_resources());
-        let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
+        let io =
+            Io { input, written: capture, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
 
         // Run the command. Meanwhile, watch its files for progress and for waits.
         let work = self.runner.execute(exec, command, io, stop);
@@ -224,7 +231,7 @@ impl RawHandler for ExecHandler {
         async move {
             let result = self.attempt(cx, &payload, cx.may_pass_on).await;
             // A cluster that does not support declines yet needs a fallback: if the decline was optional, run the
-            // command here after all, and otherwise fail the attempt. `Some(true)` is an optional decline.
+            // command here after all, and otherwise fail the attempt.
             match result.as_ref().err().and_then(TaskError::decline) {
                 Some(_) if Box::pin(compat::declines::are_known(cx.client())).await => result,
                 Some(true) => Box::pin(self.attempt(cx, &payload, false)).await,
@@ -302,7 +309,7 @@ impl ReportFiles {
 }
 
 /// Declines the attempt if this node has failed to prepare the command, for example because its disk is full. The
-/// command has not started, so the fault of one node need not cost a retry.
+/// command has not started, so the fault of one node need not cost a retry. This decline is optional.
 fn decline_if_unprepared(error: TaskError, may_pass_on: bool) -> TaskError {
     if may_pass_on && error.is_retryable() && error.decline().is_none() { error.declining(true) } else { error }
 }

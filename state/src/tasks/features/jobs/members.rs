@@ -1,9 +1,11 @@
 //! Updates the members of jobs when their tasks change.
 //!
 //! A member is a numbered position in a job, such as line 7 of `tenure map --job`. It points to its current task, which
-//! a retry replaces by a new one. The member's *phase* is the state of that task, except that a finished task counts as
-//! stopping while its last attempt may still run or while it is closing, and a pending task counts as running
-//! while its last attempt is stopping. When the phase changes, the job's counts change with it.
+//! a retry replaces by a new one. When the member's *phase* changes, the job's counts change with it. The phase is the
+//! state of the task, with two exceptions:
+//!
+//! * A finished task counts as stopping while its last attempt may still run, or while it is closing.
+//! * A pending task counts as running while its last attempt is stopping.
 //!
 //! The methods of `Tasks` connect a member with its task. They call the methods of `Jobs` at the end of the file, which
 //! keep the members, their indexes and the counts consistent.
@@ -58,13 +60,14 @@ impl Tasks {
         let is_sound = match item {
             JobItem::Job(id, job, status) => {
                 // The name must be free, unless the job was removed. The jobs of workflow steps, which have an owner,
-                // have their own index of names. `check_known` refuses the fields of a later release, and `reserve` is
-                // the quota that is set aside for future members.
+                // have their own index of names.
                 let has_own_name =
                     status.is_removed || !self.jobs.names_of(job.owner.is_some()).contains_key(job.name.as_str());
+                // `check_known` refuses the fields of a later release.
                 let is_known = job.check_known().and(job.settings.check_known()).is_ok();
-                let is_sound =
-                    has_own_name && is_known && status.reserve <= *QUOTAS.end() && !self.jobs.records.contains_key(&id);
+                // The bytes that are set aside for future members cannot exceed the largest possible quota.
+                let has_valid_reserve = status.reserve <= *QUOTAS.end();
+                let is_sound = has_own_name && is_known && has_valid_reserve && !self.jobs.records.contains_key(&id);
                 if is_sound {
                     // The counts start at zero, because each member is counted again when it is restored.
                     self.jobs.insert(id, job, Status { counts: JobCounts::default(), stopping: 0, ..*status });
@@ -73,6 +76,7 @@ impl Tasks {
             }
             JobItem::Member(key, member) => self.restore_member(key, member),
         };
+
         // `changed` lists the jobs that were edited. A command of the log would process and clear it, but none runs
         // while a snapshot is loaded. Of that processing, only one part is needed here: the task limits must learn how
         // many members of each job may start.
@@ -83,11 +87,12 @@ impl Tasks {
     /// Adds a member from a snapshot image, after its job and its task. The members of a job must come in the order of
     /// their numbers, and a finished job must have only finished members. Returns false otherwise.
     fn restore_member(&mut self, key: MemberKey, member: Member) -> bool {
-        let (Some(status), Some(phase)) = (self.jobs.statuses.get(&key.0), self.phase_of(member.task)) else {
+        let (job, number) = key;
+        let (Some(status), Some(phase)) = (self.jobs.statuses.get(&job), self.phase_of(member.task)) else {
             return false;
         };
         let record = self.records[&member.task].record();
-        let is_sound = key.1 == status.counts.total() + 1
+        let is_sound = number == status.counts.total() + 1
             && record.options.job().map(JobMembership::key) == Some(key)
             && (status.ended.is_none() || phase.is_final())
             && member.summary.len() <= MAX_LINE
@@ -109,8 +114,9 @@ impl Tasks {
     /// `pressure` has the facts on which eviction depends.
     pub(super) fn discard_member(&mut self, key: MemberKey, pressure: Pressure) {
         let task = self.jobs.remove_member(key).task;
-        // `Jobs::remove_member` above has removed the member, and `Tasks::remove_member` removes the task's record.
-        // That record moves to the archive if the workflow that owns the job is there.
+        // The member is gone. Now remove the task's record, with the method of `Tasks` that has the same name. If the
+        // workflow that owns the job is archived, the record moves to the archive, too. If the record must stay,
+        // `settle` lets it expire later.
         if !self.remove_member(task, self.jobs.owner(key.0), pressure) {
             self.settle(task);
         }
@@ -133,7 +139,8 @@ impl Tasks {
 }
 
 impl Jobs {
-    /// Adds a member to its job, to the indexes, and to the sums of sizes that `count_member` updates.
+    /// Adds a member to its job, to the indexes, and to the bytes that count against the quota of the job's prefix
+    /// (`count_member`).
     pub(super) fn insert_member(&mut self, key @ (id, number): MemberKey, member: Member, phase: MemberPhase) {
         self.by_task.insert(member.task, (key, phase));
         self.by_phase.insert((id, phase, number));

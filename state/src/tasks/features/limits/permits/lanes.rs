@@ -4,19 +4,22 @@
 //! gets a permit, finds no worker, and is put on `standby`, which means that it returns the permit while it waits. The
 //! other GPU tasks would fare no better, so their lane is *closed*, and the CPU task is next.
 //!
-//! Each limit has a *line*, the queue for its permits. Only the first task of an open lane, its *head*, is in the
-//! lines, and a closed lane has no task there. So one step removes any number of tasks without a worker from the lines,
-//! and one step brings them back.
+//! A lane is therefore a second queue in front of the limit's own queue for permits, which is called its *line*. In the
+//! example, the line of `api` has two tasks at first: the CPU task, and the first GPU task, which is the *head* of its
+//! lane. The other 9,999 wait in the lane. A closed lane has no task in the line. So one step removes any number of
+//! tasks without a worker from the lines, and one step brings them back.
 //!
 //! The parent module reports each task with `set_waiting` and `set_lane_standby`. Both call `change_lane`, which
-//! replaces the lane's head if necessary. A `place` is a task's sort key in the lines, and contains its id. Each index
-//! here is a sorted set of pairs, in which `first` finds the first place of one lane, and `line` all places of a limit.
+//! replaces the lane's head if necessary. A `position` is a task's sort key in the lines, and contains its id. Each
+//! index here is a sorted set of pairs, in which `first` finds the first position of one lane, and `line` all positions
+//! of a limit.
 //!
 //! # Invariants
 //!
 //! * Every index is derived from the tasks.
-//! * All tasks of a lane have the same priority and job, so the module `gates`, which holds back the tasks of a full
-//!   job, treats them alike. An open lane therefore does not change the order of admissions.
+//! * An open lane does not change the order in which tasks get their permits. All its tasks have the same priority and
+//!   job, so whatever holds back its head, such as a job that is at its concurrency limit, would hold back the others,
+//!   too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +63,9 @@ pub(super) struct PermitLane {
 /// The further facts by which the master chooses a worker for a first attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct FirstTry {
+    /// The task's nesting level: a child is one level deeper than its parent.
     pub(super) depth: Depth,
+    /// True if the task has no retries, so that it avoids workers that may be faulty.
     pub(super) is_last_try: bool,
     pub(super) time_limit: Option<Duration>,
 }
@@ -68,9 +73,9 @@ pub(super) struct FirstTry {
 impl LimitedTask {
     /// Returns the task's lane. A task has none after an attempt, because it may then avoid certain workers. It also
     /// has none in the foremost position, which a task gets when it is moved ahead of all tasks of its priority.
-    pub(super) fn lane(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
+    pub(super) fn lane(&self, position: LinePosition) -> Option<Arc<PermitLane>> {
         let Self { job, priority, .. } = *self;
-        let first_try = self.first_try.filter(|_| !self.names.is_empty() && !place.is_foremost())?;
+        let first_try = self.first_try.filter(|_| !self.names.is_empty() && !position.is_foremost())?;
         let (names, need, tenant) = (self.names.clone(), self.need.clone(), self.tenant.clone());
         Some(Arc::new(PermitLane { names, job, priority, first_try, need, submitter: self.submitter.clone(), tenant }))
     }
@@ -92,6 +97,7 @@ impl Lanes {
 
     /// Returns an equal lane that is already stored, if there is one, so that the waiting tasks share its memory.
     fn shared(&self, lane: &Arc<PermitLane>) -> Arc<PermitLane> {
+        // No position comes before the highest priority, so this finds the lane's first entry, if it has one.
         let next = self.waiting.get_next(&(lane.clone(), LinePosition::before(i32::MAX)));
         next.map(|(known, _)| known).filter(|known| *known == lane).unwrap_or(lane).clone()
     }
@@ -101,6 +107,7 @@ impl Permits {
     /// Records the new depth of a task that waits for its first attempt.
     pub(in crate::tasks) fn set_depth(&mut self, id: TaskId, depth: Depth) {
         let Some(task) = self.tasks.get(&id).cloned() else { return };
+        // The depth is part of the lane, so take the task out of the indexes, change it, and add it again.
         self.leave_stage(id, &task, task.stage);
         if let Some(task) = self.edit(id, |task| task.first_try.iter_mut().for_each(|it| it.depth = depth)) {
             self.enter_stage(id, &task);
@@ -108,21 +115,23 @@ impl Permits {
     }
 
     /// Records whether a task waits for the permits of its limits.
-    pub(super) fn set_waiting(&mut self, place: LinePosition, is_waiting: bool) {
+    pub(super) fn set_waiting(&mut self, position: LinePosition, is_waiting: bool) {
         // A task without a lane stands in the lines for itself.
-        let Some(lane) = self.lane_of(place) else { return self.set_head(place, is_waiting) };
-        let entry = (self.lanes.shared(&lane), place);
+        let Some(lane) = self.lane_of(position) else { return self.set_head(position, is_waiting) };
+        let entry = (self.lanes.shared(&lane), position);
         self.change_lane(&lane, |lanes| set_membership(&mut lanes.waiting, &entry, is_waiting));
     }
 
     /// Records whether a task is on standby. A lane is closed while any of its tasks is.
-    pub(super) fn set_lane_standby(&mut self, place: LinePosition, is_on_standby: bool) {
-        let Some(lane) = self.lane_of(place) else { return };
-        self.change_lane(&lane, |lanes| set_membership(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));
+    pub(super) fn set_lane_standby(&mut self, position: LinePosition, is_on_standby: bool) {
+        let Some(lane) = self.lane_of(position) else { return };
+        self.change_lane(&lane, |lanes| {
+            set_membership(&mut lanes.on_standby, &(lane.clone(), position), is_on_standby)
+        });
     }
 
-    pub(super) fn lane_of(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
-        self.tasks.get(&place.task)?.lane(place)
+    pub(super) fn lane_of(&self, position: LinePosition) -> Option<Arc<PermitLane>> {
+        self.tasks.get(&position.task)?.lane(position)
     }
 
     /// Applies a change to a lane, and then updates which of its tasks represents it in the lines.
@@ -131,18 +140,18 @@ impl Permits {
         change(&mut self.lanes);
         let after = self.lanes.head(lane);
         if before != after {
-            before.into_iter().for_each(|place| self.set_head(place, false));
-            after.into_iter().for_each(|place| self.set_head(place, true));
+            before.into_iter().for_each(|position| self.set_head(position, false));
+            after.into_iter().for_each(|position| self.set_head(position, true));
         }
     }
 
     /// Puts a task into the lines of its limits or takes it out, and updates the index `heads`. On its way into the
-    /// lines, it passes `set_at_gate`, which holds it back if its job is full.
-    fn set_head(&mut self, place: LinePosition, is_head: bool) {
-        self.set_at_gate(place, is_head);
-        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
+    /// lines, it passes `set_at_gate`, which holds it back while its job is at its concurrency limit.
+    fn set_head(&mut self, position: LinePosition, is_head: bool) {
+        self.set_at_gate(position, is_head);
+        let Some(task) = self.tasks.get(&position.task).cloned() else { return };
         for name in &task.names {
-            set_membership(&mut self.lanes.heads, &(name.clone(), place), is_head);
+            set_membership(&mut self.lanes.heads, &(name.clone(), position), is_head);
             // The heads decide whether the limit is *contested*: whether a task from another lane could use a permit
             // whose holder finds no worker.
             self.review_contest(name);
