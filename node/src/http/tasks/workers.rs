@@ -93,7 +93,7 @@ async fn poll(
     // The worker's default attempt settings must be in the cluster before its first poll offers its slots.
     state.declare_defaults(&headers, &id).await?;
 
-    // Describe the poll. `held` has all attempts of the worker, `waiting` those of them that lend their slots, and
+    // Describe the poll. `held` has all attempts of the worker, `waiting` the ones that lend their slots, and
     // `parents` those that do so because they wait for other tasks. A repeated poll with the same `key` gets the same
     // attempts.
     let is_leaving = state.node.is_leaving();

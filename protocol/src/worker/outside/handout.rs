@@ -152,8 +152,8 @@ impl Handout {
         match (&self.stage, is_held) {
             (HandoutStage::Queued, _) => None,
             // The attempt must stop, and the program does not have it. If it had begun, it has thus stopped. If it was
-            // only fetched, a timer normally ends it. But an attempt with resources has no such timer, so it ends here,
-            // too.
+            // only fetched, its grace period normally ends it. But no timer ends an attempt with resources, because the
+            // program may still be using them. So such an attempt ends here, too.
             (_, Some(false)) if self.is_stopping && (self.has_begun() || self.has_resources) => Some(self.lose(LOST)),
             _ if self.is_stopping => None,
             // The program lists the attempt, so it has it.
