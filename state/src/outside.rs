@@ -7,7 +7,9 @@
 //!
 //! The table `State::nodes` has the sessions of both nodes and external workers. The `holder` of each is a `NodeRun`,
 //! called `run` here, which describes one process. For an external worker, `run.node` is the worker's own id,
-//! `run.location()` is the node that it polls, and `run.outside` is set.
+//! `run.location()` is the node that it polls, `run.incarnation` is its number of moves, and `run.outside` is set.
+//!
+//! `open_outside` opens and moves a session. Most other methods of `State` here answer queries about workers.
 //!
 //! # Invariants
 //!
@@ -113,6 +115,7 @@ impl State {
         ttl: Duration,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
+        // `most_offered` is the limit for the total size of all offers.
         self.nodes.check(&run, ttl, self.most_offered())?;
         // The worker's offer names the build of the node that it polls. That build must support the cluster version, or
         // it could not decode the worker's grants (V3 in `docs/internals/rules.md`).
@@ -147,9 +150,11 @@ impl State {
         }
     }
 
-    /// Returns true if the node of every external worker can decode grants of this cluster version. A worker's session
-    /// may outlast the session of its node, so the build in the worker's offer counts, too. Workers from a lost cluster
-    /// are ignored, because they get no grants.
+    /// Returns true if the node of every external worker can decode grants of this cluster version.
+    ///
+    /// Two sources may show that: the build that the worker's offer names for its node, and the node's own session
+    /// (`does_speak`). The first is needed because a worker's session may outlast the session of its node. Workers from
+    /// a lost cluster are ignored, because they get no grants.
     #[doc(hidden)]
     pub fn outside_workers_speak(&self, version: Version) -> bool {
         let runs = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
@@ -167,7 +172,6 @@ impl State {
         let mut nodes = self.bare_node_views();
         let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
         // The answer must fit into a message, so kinds are left out if the workers have too many different ones.
-        // `most_offered` is the limit for the total size of the offers.
         let mut bytes_left = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
@@ -202,6 +206,7 @@ impl State {
         if let Some((id, session)) = sessions.iter().find(|(_, it)| it.holder.offer.kinds.contains(kind)) {
             return vec![session.view(id, 0)];
         }
+        // No worker offers the kind. Show what is offered instead, with only those workers that add a new kind.
         let mut kinds = BTreeSet::<&String>::new();
         let others = sessions.iter().filter_map(|(id, session)| {
             let count_before = kinds.len();

@@ -1,12 +1,18 @@
 //! Elections: pre-vote, vote, the promise to a leader, and stepping down.
 //!
-//! A follower that has heard from a leader promises to help no other node to be elected for the time P
-//! (`Profile::promise`). The leader's lease depends on this promise. Only the leader itself can end it early, by a
-//! leadership transfer. From P to the election timeout E, the follower still refuses to help, but only to protect a
-//! healthy leader from disturbance. Evidence of the leader's death ends that second part early (F4 in
-//! `docs/internals/rules.md`).
+//! This is Raft's election with a pre-vote, and with one addition for the leader's lease: a node that has recently
+//! heard from a leader is *sticky*, which means that it refuses to help elect any node. A leader in touch with its
+//! quorum is sticky too. For a follower, the time since the leader's last message has three parts. The comments write P
+//! for `Profile::promise`, and E for the longer `Profile::election_timeout`.
 //!
-//! A node is called *sticky* while it refuses to help. A leader in touch with its quorum is sticky too.
+//! | time since that message | sticky | reason |
+//! |---|---|---|
+//! | up to P | yes | it has promised so, and the leader's lease depends on this promise |
+//! | from P to E | unless it has evidence that the leader is dead | a healthy leader should not be disturbed |
+//! | after E | no | the leader seems to be gone |
+//!
+//! So after a crash that leaves such evidence, the election can begin at P instead of E (F4 in
+//! `docs/internals/rules.md`). Only the leader itself can end the promise earlier, by a leadership transfer.
 //!
 //! A restarted node does not know when it made its last promise. So it behaves as if that was at its start, and uses
 //! the P of its own profile. A node that is restarted with a shorter P must therefore stay down until the old promise
@@ -20,7 +26,8 @@
 //! * `hard` is the epoch and the vote. They are written in a *batch*, which is one numbered write to the disk.
 //!   `hard_pending()` returns that batch until it is durable. A message with `after` waits for the batch that it names.
 //! * `contact` is the time and the sender of the last message from a leader, and `boot` is the time of a restart.
-//! * `waived` is true while this node has evidence that the last leader is dead.
+//! * `waived` is true while this node has evidence that the last leader is dead, and so waives the time from P to E.
+//! * `election_grace` is additional time for each election, which grows while disks are slow to store votes.
 //! * `deadline` is the time of this node's next pre-vote. The functions named `draw_*` return random times for it.
 //! * `stalls_at()` is the time from which the disk counts as stalled, because a batch has waited for E.
 //! * `conf()` is the set of voters and learners. While the voters change, `outgoing` has the old voters.
@@ -54,6 +61,7 @@ impl Consensus {
             // Some followers may not have received the commit index with an append, so it is sent separately.
             Role::Leader if self.now >= self.tell_at => self.tell_commit(effects),
             Role::Leader | Role::Halted => {}
+            // Any other node starts a pre-vote at its deadline, if it may stand for election.
             _ if self.now < self.deadline || !self.may_campaign() => {}
             _ => self.on_election_deadline(effects),
         }
@@ -77,7 +85,8 @@ impl Consensus {
         if self.hard_pending().is_some() {
             return;
         }
-        // The election has timed out without any rejection. The voters' disks may be slow, so the next one gets longer.
+        // If the election has timed out without any rejection, the voters' disks may be slow, so the next one gets
+        // longer.
         let has_no_rejection = self.role == Role::Candidate && self.votes.iter().all(|(_, granted)| *granted);
         if has_no_rejection {
             self.extend_elections((self.election_grace * 2).max(self.profile.election_timeout));
@@ -129,6 +138,7 @@ impl Consensus {
         self.set_hard(epoch, Some(self.node), effects);
         self.deadline = self.draw_timeout();
         let message = Message::Vote { epoch, last: self.log.last(), transfer };
+        // The requests leave only when the new epoch and this node's own vote are durable.
         self.ask_voters(&message, self.hard_pending(), effects);
     }
 
@@ -176,7 +186,8 @@ impl Consensus {
         // A rejection reveals this node's epoch, which may not be durable yet.
         let after = if granted { None } else { self.hard_pending() };
         effects.push(Effect::Send { to: from, message: Message::PreVoteReply { epoch: reply_epoch, granted }, after });
-        // A node that can send but not receive asks forever. It must not keep the others from an election.
+        // Give the asking node time to start its election, but not if there has long been no leader. A node that can
+        // send but not receive asks forever, and would otherwise keep all others from an election.
         if granted && !self.is_long_without_leader() {
             self.yield_to(from, last);
         }
@@ -278,11 +289,14 @@ impl Consensus {
         (self.waived, self.election_grace) = (false, Duration::ZERO);
         // Reset the fields that only a leader uses.
         self.elected_at = self.now;
+        // Cluster time continues from the last entry.
         self.time_base = self.log.last_time();
+        // No bytes await their commit, no heartbeats were sent for reads, and no removed node was told of its removal.
         self.uncommitted = 0;
         self.read_round = Nanos(0);
         self.told_leavers = Index(0);
         self.health.reset();
+        // No leadership transfer has begun in this epoch.
         (self.is_lease_off, self.owes_surrender) = (false, false);
         self.reset_peers();
         // The epoch begins with an empty entry, whose commit also commits the entries of earlier epochs.
@@ -331,6 +345,8 @@ impl Consensus {
         }
         if self.contact.is_some_and(|(_, leader)| leader == node) && !self.waived {
             self.waived = true;
+            // Move the next pre-vote forward to the end of the promise. The random delay keeps the followers from
+            // starting together and splitting the votes.
             let jitter = self.draw(nanos(self.profile.heartbeat) / 4);
             let begin = self.promise_end().max(self.now);
             self.deadline = self.deadline.min(Nanos(begin.0.saturating_add(jitter)));

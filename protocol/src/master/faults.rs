@@ -1,4 +1,5 @@
-//! Faults: for each work and place, the failures since the last success there. `filter/blame` acts on them.
+//! Faults: the master's memory of which tasks keep failing at which worker or GPU. `filter/blame` uses it to send tasks
+//! elsewhere.
 //!
 //! A **work** is a group of similar tasks, and a **place** is a worker or one of its GPUs. Where a program is missing,
 //! a disk is full or a GPU is broken, attempts fail immediately. Such a place is always free, so without these records
@@ -15,7 +16,9 @@
 //! `Faults` maps each work (`BlameGroup`) to its `WorkFaults`, which has one `FaultRecord` for each place. Begin with
 //! `on_failed` and `on_done`, which collect the victims and the proof, and `is_failing`, which gives the verdict.
 //!
-//! The methods get the **site** of an attempt: its worker with all the GPUs that it used there, so one or more places.
+//! The methods get the **site** of an attempt: its worker with all the GPUs that it used there. `site.places()` splits
+//! it: an attempt on GPUs 0 and 1 counts at two places, and one without GPUs counts at the worker itself.
+//!
 //! The module `learning` runs two periodic jobs: the *review* drops old faults and finds the places that are due for a
 //! probe, and the *survey* looks up where the works with faults are running.
 //!
@@ -90,7 +93,7 @@ pub(super) struct WorkFaults {
 pub(super) struct FaultRecord {
     /// The tasks that have failed here, and may run again.
     retries: BTreeSet<TaskId>,
-    /// The most recent task that has failed here for the first time, and the time of that failure.
+    /// The task that was last added to `retries`, and the time of its first failure here. See `avoided_until`.
     newest: Option<(TaskId, ClusterTime)>,
     /// True if several tasks have failed here.
     is_shared: bool,
@@ -157,6 +160,7 @@ impl Faults {
         for place in site.places() {
             faults.places.remove(&place);
         }
+        // This success is the proof for every other place that was waiting for one.
         for place in std::mem::take(&mut faults.unproven) {
             faults.places.entry(place).and_modify(|fault| fault.is_proven = true);
         }
@@ -270,6 +274,7 @@ impl Faults {
     fn entry(&mut self, task: &LiveTask) -> &mut WorkFaults {
         let key @ (_, job, _, tenant) = key_of_task(task);
         // The work is named after its job if its key contains one, and otherwise after its tenant.
+        // The key has only the job's id, so the name comes from the task.
         self.find_or_add(key, job.and(task.options.job()).map_or(tenant, |job| &job.name))
     }
 }
@@ -335,6 +340,7 @@ impl FaultRecord {
     }
 }
 
+/// Returns the key of a work. A job identifies the work without a submitter or a tenant.
 fn key<'a>(kind: &'a str, job: Option<JobId>, submitter: &'a str, tenant: &'a str) -> WorkKey<'a> {
     if job.is_some() { (kind, job, "", "") } else { (kind, None, submitter, tenant) }
 }
@@ -344,6 +350,7 @@ fn key_of(requirements: &Requirements) -> WorkKey<'_> {
 }
 
 fn key_of_task(task: &LiveTask) -> WorkKey<'_> {
+    // The children of a step form a job, too, but are grouped like tasks without a job.
     let job = task.options.job().filter(|_| !task.options.is_child()).map(|job| job.id);
     let tenant = task.options.tenant().or_else(|| task.spec.tenant());
     key(&task.spec.kind, job, task.options.submitter().unwrap_or_default(), tenant.unwrap_or_default())

@@ -54,17 +54,21 @@ impl Forms {
         Self { path, golden, found: BTreeSet::new(), covered: BTreeSet::new() }
     }
 
-    /// Makes samples of a type: those in the file, and one for every variant that has none.
+    /// Makes samples of the type with the name `root`: those in the file, and one for every variant that has none.
+    ///
+    /// Serde cannot list the variants of a type in advance, so they are discovered. For example, the first sample of
+    /// `Body` reveals the variant `Body::Consensus`, and the sample of that variant reveals `Body::Consensus::Vote`.
     ///
     /// # Panics
     ///
     /// Panics if a sample cannot be encoded and decoded.
     pub fn check<T: Serialize + DeserializeOwned>(&mut self, root: &str) {
-        // `root` is the name of the type. Each sample reveals the enums inside it, whose variants go into `missing`
-        // until they have samples, too.
+        // Begin with the type itself, and the names that the file has for it.
         let mut names: Vec<String> = self.golden.iter().map(|line| name(line).to_owned()).collect();
         names.retain(|name| name.strip_prefix(root).is_some_and(|rest| rest.starts_with("::")));
         names.push(root.to_owned());
+
+        // When these are done, continue with the variants that were discovered and have no sample yet.
         let mut missing: Vec<(String, Variant)> = Vec::new();
         while let Some(name) = names.pop().or_else(|| missing.first().map(|(name, _)| name.clone())) {
             let (value, Sample { name, chosen, enums, fields, .. }) = sample::<T>(root, name);
@@ -76,6 +80,7 @@ impl Forms {
             if name == root || !chosen.is_empty() {
                 self.add(&name, &bytes);
             }
+            // The variant that this sample was made for is covered. All other variants that it has met need samples.
             self.found.extend(fields);
             self.covered.extend(chosen);
             missing.extend(enums);
@@ -182,6 +187,7 @@ impl Sample {
     /// Returns the index of the variant to take.
     fn choose(&mut self, kind: &'static str, variants: &'static [&'static str]) -> usize {
         let names: Vec<String> = variants.iter().map(|variant| format!("{}::{variant}", self.inside)).collect();
+        // Take the variant that the sample's name passes through or ends at, or else the first one.
         let is_wanted =
             |name: &String| self.name.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"));
         let index = names.iter().position(is_wanted).unwrap_or(0);
@@ -297,6 +303,7 @@ impl<'de> Deserializer<'de> for Sampler<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        // `choose` extends the path in `inside` by the variant. The path is restored after that variant's fields.
         let outside = self.0.borrow().inside.clone();
         let index = self.0.borrow_mut().choose(name, variants);
         let value = visitor.visit_enum(Choice(self, index));

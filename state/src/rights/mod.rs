@@ -15,9 +15,9 @@
 //! `totals`, the size and hash of all records. Finally, `grant_next_and_report` grants the primitive to the claims that
 //! `record.next()` selects from the line.
 //!
-//! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision, whether or
-//! not a primitive is granted. `room` is the number of bytes that the quota still allows, and a *weight* is a size in
-//! these bytes. To *settle* is to record the outcome of a once, or to remove a finished item from a queue.
+//! A claim's hash depends on its content, so each change of a claim removes it from `totals` and adds it again.
+//! `step.grant()` takes the next revision, whether or not a primitive is granted. `room` is the number of bytes that
+//! the quota still allows, and a *weight* is a size in these bytes.
 //!
 //! # Invariants
 //!
@@ -159,8 +159,11 @@ impl Rights {
         self.shards.end_session(session, step);
     }
 
-    /// Ends the claims of a session, and gives its grants to new claims of another session, after a restore or a
-    /// recovery. It grants nothing to waiting claims and reports nothing, so it must be called for all sessions.
+    /// Moves the grants of a session to another one, after a restore or a recovery.
+    ///
+    /// The old holder may still be working, so its locks must not become free yet. They pass, with their fencing
+    /// tokens, to the session `to`, which has no client and therefore expires. The waiting claims are dropped. This
+    /// grants nothing to the claims behind them and reports nothing, so it must be called for all sessions.
     pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: &mut Revision) {
         self.shards.transfer(from, to, *revision);
         for (old, right) in self.owned.remove(&from).unwrap_or_default() {
@@ -198,6 +201,7 @@ impl Rights {
         if standing.weight() + record.head.weight(&right.name) > room {
             return Err(full());
         }
+
         // The claim's id is the revision that `step.grant()` takes below. A refused claim must not use up a revision.
         let id = ClaimId(step.revision.next().0);
         if !wait {
@@ -208,6 +212,8 @@ impl Rights {
                 return Err(Refused::Held { fence: record.newest() });
             }
         }
+
+        // Put the claim in line. If the primitive is free, the claim is then granted like any other waiting claim.
         step.grant();
         self.owned.entry(session).or_default().insert(id, right.clone());
         let mut record = self.take_record(right);
@@ -261,6 +267,7 @@ impl Rights {
         Ok(revision)
     }
 
+    /// Records the outcome of a once, or removes the item that a claim holds from its queue. Either ends the claim.
     fn settle(
         &mut self,
         right: &RightId,
@@ -270,6 +277,7 @@ impl Rights {
         step: &mut Step<'_>,
     ) -> Result<Revision, Refused> {
         check_size(outcome.len(), MAX_OUTCOME)?;
+        // Only the holder may settle. For a queue, this check also finds the item, and for a once it follows below.
         let item = match right.kind {
             RightKind::Once => None,
             RightKind::Queue if outcome.is_empty() => self.find_held(right, session, id)?.item,

@@ -15,7 +15,9 @@ use crate::endpoint::{Name, UnparsedBody, Upload};
 use crate::keys::idempotency;
 use crate::types::{Encoding, Schema, decoded, encoded};
 
-// `{kinds}` stands for `locks`, `elections` and so on, and `{kind}` for `lock`, `election` and so on.
+// Each line has the types of the path, of the query or body, and of the response; then the method, the path and the id
+// of the operation. The calls in braces only add details to `openapi.json`. In the first group, `{kinds}` stands for
+// `locks`, `elections` and so on, and `{kind}` for `lock`, `election` and so on.
 endpoints! {
     group "{kinds}";
 
@@ -106,6 +108,8 @@ fn describe_claim(operation: &mut crate::openapi::OpenApiOperation<'_>) {
         .status(202, "With `stay`: the claim is granted or is waiting.");
 }
 
+// In these declarations, `as …` gives the format of a string in `openapi.json`. `ignores` lists the parameters that
+// have no meaning in a given query, so that an invalid value is not an error.
 query! {
     /// The query of [`GET`].
     RightQuery {
@@ -131,6 +135,7 @@ impl RightQuery {
     }
 }
 
+// Declares that the rows of this response are its holders.
 rows!(Right<Holder>);
 
 query! {
@@ -163,6 +168,7 @@ query! {
     }
 }
 
+// A client can read the list page by page. After a full page, the next one begins after its last primitive.
 paged!(RightsQuery);
 rows!(Rights<RightRow> in rights, next |page, limit| page.rights.get(limit - 1).map(|last| &*last.borrow().right));
 

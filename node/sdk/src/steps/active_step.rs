@@ -14,6 +14,11 @@
 //! It shares the *journal* with the steps, which holds all that the attempt knows about them. `journal.open()` opens
 //! nothing: it returns the table of the open steps, which have begun and not yet returned.
 //!
+//! A *start* (`is_start`) is a step that only starts a child or a timer. It does not wait for the outcome, so it needs
+//! no permission to work.
+//!
+//! Read `run`, `claim_record` and `send` first. The later methods mostly word errors.
+//!
 //! # Steps that never return
 //!
 //! A step that cannot continue, for example because its stored value is unreadable, *halts* the handler: it records the
@@ -21,9 +26,12 @@
 //! cannot catch that error. Some of these errors *pause* the task. That uses no retry, and lets an operator deploy
 //! other code or correct the step. A `TaskError::mistake` reports a broken rule, and pauses a task that has steps.
 //!
-//! The handler may also drop a step, which `abandon` handles. A step *loses a race* if it is dropped because another
-//! step has returned first, as in `select!`. A dropped wait for a signal is *withdrawn*: the attempt tells the cluster
-//! about it, so that it takes no further signal.
+//! # Steps that are dropped
+//!
+//! Suppose that a handler awaits the signal `approve` and a sleep in `select!`, and the sleep returns first. The wait
+//! for the signal is then dropped: it has *lost a race*. That is safe if the cluster has stored the order of the two,
+//! so that later attempts take the same branch. The wait is *withdrawn*: the attempt tells the cluster about it, so
+//! that it takes no further signal. `abandon` handles this case, and the drops that are not safe.
 
 use std::fmt::Display;
 use std::future::{Pending, pending, poll_fn};
@@ -173,6 +181,7 @@ impl<'a> ActiveStep<'a> {
     /// work may begin, and `find` reserves the name and looks up the record.
     pub(super) async fn claim_record(&self) -> Option<StepRecord> {
         let known = self.claim_unchecked().await;
+        // Work is new if no earlier attempt has begun the step, or if the step's code must run again.
         let is_new_work = known.as_ref().is_none_or(|record| record.kind == StepKind::Run && !is_finished(record));
         // Suppose that an earlier attempt has received a signal, and changed code begins new work without reaching that
         // wait. The signal would be lost, so the task pauses instead.
@@ -182,18 +191,23 @@ impl<'a> ActiveStep<'a> {
         known
     }
 
-    /// Like [`Self::claim_record`], but does not pause the task if a received signal would be lost. The remedy for that
-    /// pause is `patched`, with which changed code keeps older tasks on their old path, so `patched` calls this.
+    /// Like [`Self::claim_record`], but does not pause the task if a received signal would be lost.
+    ///
+    /// `TaskCx::patched`, with which changed code keeps older tasks on their old path, calls this directly. It is the
+    /// remedy for that pause, so it must not cause the pause itself.
     pub(super) async fn claim_unchecked(&self) -> Option<StepRecord> {
         let known = self.find().await;
         // `Beginning` is the phase in which a step without an outcome waits for the driver's permission to work.
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
         }
-        // Before any new work, store the winners of the races that the handler has decided, and withdraw the waits
-        // that it has dropped, so that they take no further signal.
+
+        // A step without a record always has work to do. A stored one has work if it lacks an outcome, unless it is a
+        // start, whose record shows that it has done its part.
         let has_work_to_do = known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record));
         if has_work_to_do {
+            // Before that work, store the winners of the races that the handler has decided, and withdraw the waits
+            // that it has dropped, so that they take no further signal.
             decide_race(self.cx.journal());
             self.stop_if_halted().await;
             let stored = store_wins(self.cx).await;
@@ -216,8 +230,8 @@ impl<'a> ActiveStep<'a> {
         await_withdrawals(self.cx).await;
         let stored = journal.take_stored(&self.name).inspect(|record| journal.open().note_reached(self.ticket, record));
 
-        // Copy the facts of the record that are needed later into the fields of this step.
-        // A stored wait that the cluster allows to be withdrawn is treated like a new wait for a signal.
+        // Copy the facts of the record that are needed later into the fields of this step. A stored wait that the
+        // cluster allows to be withdrawn is treated like a new wait for a signal.
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
             self.may_take_signal.get_or_init(|| ());
         }
@@ -431,10 +445,12 @@ impl<'a> ActiveStep<'a> {
             let open = journal.open();
             (open.has_lost_race(self.ticket), open.is_order_stored(), open.is_overtaken_addition(self.ticket))
         };
-        // An addition is a step that a deployment has inserted in front of stored steps. The branch of those stored
-        // steps may have won the race in an earlier attempt, and have lost it in this one only because the new step has
-        // delayed it.
+        // The first three branches handle a lost race. The other three handle a step that was dropped for another
+        // reason, such as a timeout around it.
         if has_lost_race && is_addition {
+            // An *addition* is a step that a deployment has inserted in front of stored steps. The branch of those
+            // stored steps may have won the race in an earlier attempt, and have lost it in this one only because the
+            // new step has delayed it.
             let why = format!(
                 "the new step {name} has lost a race that an earlier attempt decided otherwise; deploy code that skips \
                  the step for such tasks with `patched`"
@@ -466,6 +482,7 @@ impl<'a> ActiveStep<'a> {
             // The handler has dropped a wait because the attempt must stop. The task simply continues to wait.
             journal.halt(TaskError::suspended(Suspension::any(journal.open().awaited())));
         } else {
+            // A timeout that is not a step would start afresh in each attempt, so the task pauses for a correction.
             journal.halt(pause_beside_wait(&format!("a timeout around the wait {name} has ended it")));
         }
     }

@@ -13,6 +13,8 @@
 //! | `Bug` | a panic outside of steps, or a result that cannot be sent | if it has steps |
 //! | `Rule` | an exceeded limit or a broken rule | if it is part of a workflow |
 //! | `Outcome` | a step's code has run, but a mistake left its outcome unstored | if it is part of a workflow |
+//!
+//! A task is part of a workflow if it has steps, is a child, or undoes a step. An at-most-once task never pauses.
 
 use std::panic::AssertUnwindSafe;
 
@@ -89,7 +91,8 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
     if let Suspension::Restart(restart) = &mut suspension {
         restart.effects = cx.effects().take();
     }
-    // A cluster that knows no pauses would fail the task permanently, so wait for its upgrade.
+    // A cluster that knows no pauses would fail the task permanently, so wait for its upgrade. A task in a workflow
+    // needs no such check, because a cluster that has steps also has pauses.
     if !is_relayed && !is_in_workflow(cx) {
         compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
     }
@@ -104,7 +107,8 @@ async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool 
     match error.fault() {
         // A pause needs a further attempt, which an at-most-once task must not have.
         _ if !cx.may_repeat => false,
-        // The handler has asked for pauses in place of retries.
+        // The handler has asked for pauses in place of retries. That applies neither to a fatal error, nor to one that
+        // names its own retry delay.
         _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
         ErrorCause::Work => false,
         ErrorCause::Rule | ErrorCause::Outcome if is_in_workflow(cx) => true,
@@ -113,8 +117,9 @@ async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool 
     }
 }
 
-/// Returns the pause for an error. If a step's code would run again, the task waits for an operator (`hold`). Otherwise
-/// it also tries again periodically.
+/// Returns the pause for an error. An ordinary `pause` tries again periodically, so that corrected code continues the
+/// task. If each such try would repeat the side effect of a step's code, the task gets a `hold` instead, which only an
+/// operator ends.
 fn pause_for(cx: &TaskCx, error: &TaskError) -> Suspension {
     let (task, step, why) = (cx.task(), error.step().unwrap_or_default(), abridged(error.message(), CAUSE_MAX));
     let resume = format!("{why}; correct that and use `tenure task resume {task}`");

@@ -4,6 +4,9 @@
 //! another place has them. Its *backlog* is the files that remain. A hand-over may outlast a request, so it has a
 //! random id, the *round*, with which a client polls it. If files cannot be handed over, the backlog's `obstacle` says
 //! why.
+//!
+//! There are three entry points. A client polls `hand_over`, the removal of a node calls `check_handed_over`, and a
+//! drain calls `ask_to_hand_over` only to begin the hand-over and count its files.
 
 use std::time::{Duration, Instant};
 
@@ -27,6 +30,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: HandOverQuery) -> HandlerResult<HandOver> {
+    // Several nodes may have this name. `Aim::Removal` chooses the same one as a removal would.
     let node = state.find(&node, Aim::Removal, &headers).await?.node;
     let round = query.round.unwrap_or_else(rand::random);
     let Backlog { files, bytes, is_working, obstacle } = state.backlog(node, round).await?;
@@ -75,7 +79,7 @@ impl HttpState {
         Ok(self.ask_to_hand_over(node, round).await.unwrap_or_else(|why| {
             let is_alive = self.node.members().iter().any(|it| it.node == node && it.presence == Presence::Alive);
             let files = self.node.last_alarms(node).sole_outputs.map_or(0, u64::from);
-            // The missing response is no obstacle if the node is down and has reported no such outputs.
+            // A node that is down and has reported no such outputs has nothing to hand over, so no obstacle is shown.
             Backlog { files, obstacle: (is_alive || files > 0).then_some(why), ..Backlog::default() }
         }))
     }

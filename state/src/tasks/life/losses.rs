@@ -4,6 +4,8 @@
 //! further loss counts as a failure and uses a retry, because the task may be the cause. The crash of an external
 //! worker's process does less harm than the loss of a machine, so such a loss is free in the first nine attempts.
 //!
+//! A task that keeps killing machines is *poisonous*, and fails in the end even if it has retries left.
+//!
 //! The state applies the rule when a machine dies. When an external worker is lost, its node applies the rule and
 //! reports a failure, because only a reported failure can carry the reason.
 //!
@@ -50,8 +52,8 @@ impl Tasks {
         let Some(record) = self.records.read(id).filter(|it| !it.state().is_final() && it.deaths > 0) else { return };
         // The line of the task's history that blames this attempt's loss on the death of its worker.
         let Some(line) = record.death_line(fence) else { return };
-        // If a task freezes one machine after another, it is the likely cause, even though all of them recover.
-        // `spared` is the number of its lost attempts that did not count against it.
+        // If a task freezes one machine after another, it is the likely cause, even though all of them recover. So it
+        // is not excused if many of its losses were `spared` already, and `lost_on` names more than one worker.
         if record.failure_history(&self.runners).is_some_and(|it| it.spared >= EXCUSED_MAX && it.lost_on.len() > 1) {
             return;
         }

@@ -56,14 +56,17 @@ class DjangoProject(Project):
 class DjangoRunner(LocalRunner):
     """Runs a task once, in the calling process.
 
-    Its database queries run in the thread that has the caller's connection, so that they share its transaction.
+    Suppose that a test creates a row in its transaction, and submits a task that reads it. Django's connections belong
+    to threads, so the task sees that row only if its queries run in the caller's thread.
 
-    The base class passes the run of a task as ``work`` to ``block`` for a blocking caller, and to ``wait`` for an
-    ``async`` one. ``work`` is blocking code, and needs a ``Finish``: a function that runs a coroutine and returns its
-    value. Here that function comes from asgiref, which sends a coroutine's queries back to the thread of ``work``.
+    The base class wraps the run of a task in a blocking function, ``work``. It passes that to ``block`` for a blocking
+    caller, and to ``wait`` for an ``async`` one. To run an ``async`` task, ``work`` needs a ``Finish``: a function that
+    runs a coroutine and returns its value. This class takes that function from asgiref, whose ``async_to_sync`` and
+    ``sync_to_async`` send the queries to the thread that has the connection.
     """
 
     def task(self, call: Call[Any], new: Mapping[str, Any], finish: Finish) -> LocalTask:
+        """Return a task that runs once, whereas the base class gives a workflow several attempts."""
         return LocalTask(call, new, finish)
 
     def block(self, work: Callable[[Finish], T]) -> T:
@@ -72,6 +75,7 @@ class DjangoRunner(LocalRunner):
         # This is a blocking call from within an event loop. Django allows no query in the loop's thread, and the thread
         # that has the connection may be waiting for the loop. So the task gets a new thread, with its own connections.
         with ThreadPoolExecutor(1, thread_name_prefix="tenure-test") as thread:
+            # The new thread has no event loop, so this call takes the branch above.
             running = thread.submit(self.block, work)
             thread.submit(connections.close_all)
             return running.result()

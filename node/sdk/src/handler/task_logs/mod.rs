@@ -4,13 +4,16 @@
 //! The node that runs the attempt stores both in their order of arrival. It keeps the output in files of its data
 //! directory, or in memory if it has no such directory. Other nodes read it over HTTP (`http::task_logs`).
 //!
-//! A node has one `TaskLogs`, which gives each attempt an `AttemptLog` to write to. That handle does not touch the
-//! disk. It sends the output as a `WriteRequest` to one writer thread, which appends it to the `LogTable`, the
-//! collection of all stored logs of the node (see `table`). A `WritingAttempt` is the state that the handle, the thread
-//! and the readers of one running attempt share. Output is *lost* if it was dropped because it could not be stored.
+//! A slow disk must not stall a command, so one thread does all writing. Output takes this path:
 //!
-//! Output takes this path: `AttemptLog::write` reserves buffer space, `WritingAttempt::send` queues the request, and
-//! `TaskLogStore::serve` passes it to `TaskLogStore::write`.
+//! 1. The node's `TaskLogs` gives the attempt an `AttemptLog`, whose `write` reserves buffer space for each chunk.
+//! 2. `WritingAttempt::send` queues the chunk for the thread. A `WritingAttempt` is the state that the writer, the
+//!    thread and the readers of one running attempt share.
+//! 3. The thread runs `TaskLogStore::serve`, and `TaskLogStore::write` appends the chunk to the `LogTable`, the
+//!    collection of all stored logs of the node (see `table`).
+//!
+//! A chunk that finds no buffer space, or cannot be written, is *lost*. Only its length is counted, and a note about it
+//! precedes the next chunk that is stored. Readers begin at `read_view`.
 //!
 //! Each attempt has one *whole* log, in which stdout and stderr are mixed. Each of the two may also be stored a second
 //! time, as a *separate stream*, for readers that want only that stream.
@@ -225,10 +228,9 @@ impl TaskLogStore {
             }
             if checked_at.elapsed() >= DISK_CHECK_INTERVAL {
                 checked_at = Instant::now();
-                if self.free_disk_space(
-                    data_directory,
-                    if had_space_at.elapsed() < SHORTAGE_GRACE { Worth::TaskLog } else { Worth::History },
-                ) {
+                // The more valuable files are evicted only if the shortage lasts.
+                let up_to = if had_space_at.elapsed() < SHORTAGE_GRACE { Worth::TaskLog } else { Worth::History };
+                if self.free_disk_space(data_directory, up_to) {
                     had_space_at = checked_at;
                 }
             }
@@ -255,6 +257,7 @@ impl TaskLogStore {
 
     fn read(&self, attempt: Attempt, view: LogView, offset: u64) -> LogExcerpt {
         let (table, log) = (self.table(), TaskLogId { attempt, stream: view.stream });
+        // If the view asks only for the end of the log, `start` is where that end begins.
         table.read(log, offset.max(view.start(table.end(log))), PART_MAX)
     }
 
@@ -264,7 +267,8 @@ impl TaskLogStore {
         let why = "the disk or the connection was too slow, or the disk is full";
         let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
         let len = bytes.len() as u64;
-        // After a loss, the note comes first. If even the note cannot be stored, the new bytes are lost, too.
+        // After a loss, the position skips the lost bytes, and the note comes first. If even the note cannot be stored,
+        // the new bytes are lost, too, and the next write reports both losses.
         if lost > 0 && !self.append(&writing, lost, note().as_bytes()) {
             writing.lost.fetch_add(lost + len, Ordering::Relaxed);
         } else if !self.append(&writing, 0, &bytes) {
@@ -433,6 +437,7 @@ impl WritingAttempt {
         permit: Option<OwnedSemaphorePermit>,
     ) {
         let len = chunk.len() as u64;
+        // The position in a separate stream advances even if the chunk is lost, so later bytes keep their positions.
         let stream_position =
             stream.map(|stream| (stream, self.streams[stream as usize].fetch_add(len, Ordering::Relaxed)));
         self.is_slow.store(permit.is_none(), Ordering::Relaxed);
@@ -440,6 +445,7 @@ impl WritingAttempt {
             self.lost.fetch_add(len, Ordering::Relaxed);
             return;
         };
+        // Count the request under the same lock that checks for the end, so that no reader sees the end too early.
         let is_open = self.change(|state| {
             state.waiting += usize::from(!state.is_closed);
             state.has_output |= !state.is_closed;

@@ -4,10 +4,10 @@
 //! only the time zone of a nightly job. The handler reads the schedule, applies an `Edit` to it, and stores it again.
 //! An edit first resets the settings in `clear` to their defaults, and then applies the values in `set`.
 //!
-//! A *command* is a task that runs a program. Its input is an `ExecPayload`, with the program's arguments, directory,
-//! variables and files. The schedule's *hook* is the task that a failed run submits. A task also records which retry
-//! settings the user has chosen explicitly, so that a worker's defaults do not replace them. A reset clears that record
-//! with `choose`.
+//! `Edit::apply_to` does that in three parts: the times, the task's options, and the command. A *command* is a task
+//! that runs a program. Its input is an `ExecPayload`, with the program's arguments, directory, variables and files, so
+//! `edit_command` decodes that input, changes it and encodes it again. The schedule's *hook*, the task that a failed
+//! run submits, may be a command, too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,6 +29,7 @@ pub(super) struct Edit {
     clear: Vec<ScheduleSetting>,
     /// The kind, the input and the delivery from `set`, converted. Only the ones that `set` names are used.
     given: TaskSpec,
+    /// The changes to options such as the retries, the priority and the resources.
     options: TaskChanges,
     exec: Option<CommandChanges>,
     hook: Option<Hook>,
@@ -129,8 +130,9 @@ impl Edit {
                 if !command.is_empty() {
                     input.command.clone_from(command);
                 }
-                // A command runs either in a given directory, or in a private one with sent and returned files. The old
-                // optional directory (`preferred_folder`) and resolved path (`real_folder`) are cleared, too.
+                // A command runs either in a given directory, or in a private *workspace* with sent and returned files.
+                // So a new directory removes these files. It also replaces the old directory's two variants: the one
+                // that a node may lack (`preferred_folder`), and the one with its links resolved (`real_folder`).
                 if folder.is_some() {
                     (input.folder, input.preferred_folder, input.real_folder) = (folder.clone(), None, None);
                     (input.send, input.send_names, input.returned) = (Vec::new(), Vec::new(), Vec::new());
@@ -139,13 +141,15 @@ impl Edit {
                     (input.send, input.send_names) = (send.clone(), send_names.clone());
                 }
                 returned.iter().for_each(|returned| input.returned.clone_from(returned));
-                // The workspace is that private directory.
+                // Conversely, sent or returned files remove the directory.
                 if input.has_workspace() {
                     *input = std::mem::take(input).without_directory();
                 }
             });
             edit_variables(schedule, |all| all.extend(env.clone()));
         }
+
+        // `of_task` returns `None` unless the task is a command with a valid input.
         let input = ExecPayload::of_task(&schedule.task.spec.kind, &schedule.task.spec.payload);
         if input.is_none() && (self.exec.is_some() || schedule.task.spec.kind == exec::KIND) {
             return Err(Diagnostic::new(
@@ -168,6 +172,9 @@ impl Edit {
 }
 
 /// Gives a setting the value that it has in a new schedule.
+///
+/// A task also records which retry settings and time limit the user has chosen explicitly, so that a worker's defaults
+/// do not replace them. `choose` clears that record, so that these defaults apply again.
 fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
     let (task, defaults) = (&mut schedule.task, TaskSpec::new("", ""));
     match setting {

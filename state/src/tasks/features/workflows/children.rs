@@ -48,9 +48,10 @@ impl Tasks {
         let parent = self.records[&target.task].record();
         let shared_name = format!("{}/{}", parent.spec().kind, target.name);
         let job_name = format!("{shared_name}/{}", target.task);
-        // The master serves tenants in turn. So if the parent has no tenant, several children get one of their own,
-        // which keeps a thousand of them from blocking other work (J11). Steps with the same name and task type share
-        // that tenant, so they finish in order.
+        // The master serves tenants in turn, so a thousand children with a tenant of their own cannot block other work
+        // (J11). If the parent has no tenant and there are several children, they get the tenant `KIND/STEP`. It leaves
+        // out the parent's id, so that the children of many such parents queue together, and earlier parents finish
+        // first.
         let tenant = parent.tenant().or((part.total > 1).then(|| cut(&shared_name, MAX_KIND))).map(str::to_owned);
         let inherited =
             Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
@@ -60,6 +61,7 @@ impl Tasks {
         // In a replay, the new children may take over results and steps from the *former children*, which the original
         // task has submitted. No former child with finished work may be left out, and the copies must fit the quota.
         let former = stored.record.former_children;
+        // `former` has their job, and the task that has submitted them.
         if let Some((job, _)) = former {
             self.check_continuation(job, part)?;
             target.check_room(self.bytes_of_former(&stored.record, part))?;
@@ -125,8 +127,8 @@ impl Tasks {
 
     /// Ends the step whose children have all ended and stopped.
     pub(in crate::tasks) fn on_children_ended(&mut self, parent: TaskId, job: JobId, step: &mut Step<'_>) {
-        // If no open step has this job, the parent may be closing, and waiting for these children before its undo
-        // tasks.
+        // A parent that has already finished is *closing*, and starts its undo tasks only after its children have
+        // stopped. So both paths call `continue_closing`, which does nothing for any other parent.
         let Some(name) = self.workflows.open_jobs.get(&(parent, job)).cloned() else {
             return self.continue_closing(parent, step);
         };

@@ -4,11 +4,16 @@
 //! *line* of `api`, the queue for its permits. While one of them runs, the others all stay out of that line. So a busy
 //! key does not block other tasks.
 //!
-//! The tasks with one key have ranks ([`KeyRank`]): ordinary tasks are lowest, then comes the run of a schedule that
-//! has begun its steps, and undo tasks are highest. A task may *reserve* its key for the tasks of a given rank and
-//! above. A closing task reserves it for undo tasks (W11 in `docs/internals/rules.md`), and the run of a schedule
-//! reserves it for itself (W13). Higher ranks sort first, so a task that a reservation excludes never blocks a task
-//! that the reservation allows.
+//! Sometimes a key must be kept free although no task with it runs. Suppose that a task has failed and its undo tasks
+//! are about to run: the next task for `customer-7` must not start in between. So tasks have ranks ([`KeyRank`]), and a
+//! task may *reserve* its key for the tasks of a given rank and above. From the lowest to the highest, the ranks are:
+//!
+//! * `Plain`: an ordinary task.
+//! * `Begun`: the run of a schedule that has begun its steps. It reserves the key at this rank, so that the next run
+//!   does not start while it sleeps (W13 in `docs/internals/rules.md`).
+//! * `Undoing`: an undo task. A closing task reserves the key at this rank (W11).
+//!
+//! Higher ranks sort first, so a task that a reservation excludes never blocks a task that the reservation allows.
 //!
 //! `Permits` has three indexes for keys: `keyed` has the waiting tasks of each key in their order, `busy` has the keys
 //! in use, and `reserved` has the reservations. `change_key` wraps a change to them, and compares `next_for_key` before
@@ -73,7 +78,8 @@ impl Permits {
             before.into_iter().for_each(|place| self.set_waiting(place, false));
             after.into_iter().for_each(|place| self.set_waiting(place, true));
         }
-        // Note whether the first waiting task takes precedence over a task that has the key, but no worker yet.
+        // A task that has the key but no worker yet may have to yield it to a more urgent waiting task. This call notes
+        // whether that is so, and the module `recall` then takes the key back.
         self.review_key_priority(key);
     }
 
@@ -98,6 +104,7 @@ impl Permits {
 
 /// Returns the first of the tasks that wait for a key: by rank, then by priority, and then by age.
 pub(super) fn first_of_key(keyed: &OrdSet<(Arc<str>, KeyPosition)>, key: &Arc<str>) -> Option<KeyPosition> {
+    // This is the smallest possible entry for the key: the highest rank and priority, and the lowest id.
     let begin = (key.clone(), (Reverse((KeyRank::Undoing, i32::MAX)), TaskId(0)));
     keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
 }
