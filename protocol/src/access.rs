@@ -86,11 +86,15 @@ pub fn judge(access: &Access, request: AccessRequest<'_>) -> Result<Vec<Unnamed>
     let judged = match request {
         AccessRequest::Write(operation) => judge.operation(operation),
         AccessRequest::Read(query) => judge.query(query),
+        // A leadership transfer.
         AccessRequest::HandOver => judge.need(ClientRole::Operator, AccessScope::Everything),
+        // `Register` opens the session in which a client numbers its requests, and `Open` a session that can own keys
+        // and locks. Only the latter has a label, which counts as its name.
         AccessRequest::Register => judge.need(ClientRole::Submitter, AccessScope::Common),
         AccessRequest::Open(opening) => judge.need(ClientRole::Submitter, AccessScope::Name(&opening.about.label)),
         AccessRequest::Renew(sessions) => sessions.iter().try_for_each(|session| judge.session(*session)),
         AccessRequest::Node(NodeRequest::Status) => judge.need(ClientRole::Observer, AccessScope::Common),
+        // The bootstrap of the cluster.
         AccessRequest::Node(NodeRequest::Found) => judge.need(ClientRole::Admin, AccessScope::Everything),
     };
     judged.map(|()| judge.unnamed)
@@ -99,6 +103,7 @@ pub fn judge(access: &Access, request: AccessRequest<'_>) -> Result<Vec<Unnamed>
 /// Returns true if an operation submits a shell command, or stores one that runs later.
 #[must_use]
 pub fn runs_commands(operation: &Operation) -> bool {
+    // Judging visits every task in the operation. With full access it refuses nothing, and only sets `has_command`.
     let access = Access::all();
     let mut judge = Judge::new(&access);
     // A worker names the kinds of its defaults, but submits nothing.
@@ -209,19 +214,23 @@ impl<'a> Judge<'a> {
         if *caller == Caller::ANYONE { Ok(()) } else { self.need(ClientRole::Admin, AccessScope::Everything) }
     }
 
+    /// Checks a request about a task that is given by its id.
     fn task(&mut self, role: ClientRole, task: TaskId) -> Result<(), Forbidden> {
         self.unnamed(role, Unnamed::Task(task))
     }
 
+    /// Checks a request about several tasks. The role is needed even if the list is empty.
     fn tasks(&mut self, role: ClientRole, tasks: &[TaskId]) -> Result<(), Forbidden> {
         self.need(role, AccessScope::Common)?;
         tasks.iter().try_for_each(|task| self.task(role, *task))
     }
 
+    /// Checks the use of a session that is given by its id.
     fn session(&mut self, session: SessionId) -> Result<(), Forbidden> {
         self.unnamed(ClientRole::Submitter, Unnamed::Session(session))
     }
 
+    /// Checks the role. If the client has a prefix, the object is noted, so that the caller checks its name.
     fn unnamed(&mut self, role: ClientRole, object: Unnamed) -> Result<(), Forbidden> {
         self.need(role, AccessScope::Common)?;
         // The items of a batch often belong to the same session.

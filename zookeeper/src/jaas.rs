@@ -40,6 +40,8 @@ impl FromStr for Users {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let tokens = tokens(text)?;
+
+        // Find the only section `Server`.
         let is_server_start =
             |pair: &[JaasToken]| matches!(pair, [JaasToken::Text(name), JaasToken::Mark('{')] if name == "Server");
         let section = &tokens[tokens.windows(2).position(is_server_start).ok_or("it has no section `Server`")?..];
@@ -47,15 +49,19 @@ impl FromStr for Users {
             return Err("it has more than one section `Server`");
         }
         let end = section.iter().position(|token| *token == JaasToken::Mark('}'));
+        let section = &section[..end.ok_or("its section `Server` has no end")?];
+
+        // Each option `user_NAME=PASSWORD` in it is a user.
         let user = |option: &[JaasToken]| match option {
             [JaasToken::Text(key), JaasToken::Mark('='), JaasToken::Text(password)] => {
                 Some((key.strip_prefix("user_")?.to_owned(), password.clone()))
             }
             _ => None,
         };
-        let section = &section[..end.ok_or("its section `Server` has no end")?];
         let users = Self(section.windows(3).filter_map(user).collect());
-        // A reference like `${name}` without quotes is split into the tokens `$`, `{` and the name.
+
+        // Refuse references to Java's system properties. A reference like `${name}` without quotes is split into the
+        // tokens `$`, `{` and the name.
         let is_unquoted_property =
             |pair: &[JaasToken]| matches!(pair, [JaasToken::Text(text), JaasToken::Mark('{')] if text.ends_with('$'));
         if users.0.values().any(|password| names_property(password)) || section.windows(2).any(is_unquoted_property) {
@@ -95,6 +101,7 @@ fn names_property(mut value: &str) -> bool {
     false
 }
 
+/// Splits the file into tokens, and skips its comments.
 fn tokens(mut text: &str) -> Result<Vec<JaasToken>, &'static str> {
     let mut tokens = Vec::new();
     loop {
@@ -146,7 +153,8 @@ fn quoted(chars: &mut Chars<'_>, quote: char) -> Option<String> {
 /// Reads the rest of an escape from `\0` to `\377`.
 fn octal(first: char, chars: &mut Chars<'_>) -> Option<char> {
     let mut code = first.to_digit(8)?;
-    for _ in 0..if first <= '3' { 2 } else { 1 } {
+    let further_digits_max = if first <= '3' { 2 } else { 1 };
+    for _ in 0..further_digits_max {
         let Some(digit) = chars.clone().next().and_then(|next| next.to_digit(8)) else { break };
         code = code * 8 + digit;
         chars.next();

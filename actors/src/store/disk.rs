@@ -7,8 +7,8 @@
 //! rewrite seven pages. The store also keeps it in memory, and later writes many commits to the redb file in one
 //! transaction. This happens when the journal is full, when the disk is idle, when a change does not fit into the
 //! journal (snapshots, large batches), and when the store closes. When it opens, the store also copies the commits that
-//! an earlier process left in the journal, so that the redb file alone holds everything. After each
-//! such copy, the journal begins a new numbered *round*, which overwrites the commits of the previous one.
+//! an earlier process left in the journal, so that the redb file alone holds everything. After each such copy, the
+//! journal begins a new numbered *round*, which overwrites the commits of the previous one.
 //!
 //! All data is in one redb file, so that a vote, a truncation and an append can be one transaction. redb commits in one
 //! phase here: it writes pages and header, then syncs once. After a crash it takes the newer of two headers whose whole
@@ -89,13 +89,16 @@ impl DiskStore {
     ///
     /// [`StoreError`] with the path and the cause.
     pub fn open(directory: &Path, unix_ms: u64, fresh: NodeId) -> Result<Self, StoreError> {
+        // Lock the directory, and open or create the redb file.
         let mut directory = LockedDirectory::claim(directory)?;
         let path = directory.file(FILE);
         let exists = path.try_exists().map_err(|cause| StoreError::io("open", &path, cause))?;
         check_journal(&directory.file(JOURNAL), &path, exists)?;
         let engine = guarded(&path, || if exists { reopen(&path) } else { create(&directory, &path, fresh) })?;
         let initial = read_initial_data(&engine, &path, unix_ms)?;
-        // After a clean stop the journal held nothing, so it can be created again if it is missing or truncated.
+
+        // Open the journal. After a clean stop it held nothing, so it can be created again if it is missing or
+        // truncated.
         if initial.is_closed {
             replace_empty_journal(&directory, initial.node)?;
         }
@@ -106,6 +109,8 @@ impl DiskStore {
         } else {
             (Journal::unread(file, name, initial.node, initial.round), Vec::new())
         };
+
+        // Remember the inodes of both files, so that each commit can check that they are still in the directory.
         directory.watch([FILE, JOURNAL])?;
         Self::begin_incarnation(engine, path, initial, journal, Some(directory))
     }
@@ -278,6 +283,8 @@ impl DiskStore {
     /// Writes the commits of the journal and then `changes` to the redb file, in one transaction, and begins a new
     /// round of the journal. If `should_sweep`, also removes a part of the unneeded rows.
     fn write_to_redb(&mut self, changes: &[StoreChange], should_sweep: bool) -> Result<(), StoreError> {
+        // The transaction borrows `self`, so its inputs are taken out first. It changes a copy of `snapshots`, which is
+        // stored only after a success.
         let journal_only = mem::take(&mut self.journal_only);
         let batches = || journal_only.iter().chain(changes.iter().filter_map(StoreChange::batch));
         let (before, was_swept, mut snapshots) = (self.extent, self.is_swept, self.snapshots.clone());
@@ -301,6 +308,7 @@ impl DiskStore {
             if !should_sweep {
                 return Ok((extent, false));
             }
+
             rows.sweep_snapshots(&mut snapshots)?;
             let appended = batches().map(|batch| batch.append.len()).sum();
             // The log needs no sweep if it was swept before and its base has not moved.
@@ -421,7 +429,7 @@ struct InitialData {
 }
 
 impl InitialData {
-    /// Opens the journal that belongs to the file.
+    /// Opens the journal that belongs to the redb file. Also returns its commits, which that file lacks.
     fn journal(&self, file: Box<dyn StorageBackend>, path: PathBuf) -> Result<(Journal, Vec<Persist>), StoreError> {
         Journal::open(file, path, self.node, self.round)
     }

@@ -31,10 +31,11 @@ impl Excerpt {
     /// `bodies` are the encoded tasks. A *record* is such a body in the frame with which it is stored in a file.
     pub(super) fn new<'a>(like: Segment, bodies: impl IntoIterator<Item = &'a [u8]>, erased: &TaskSet) -> Self {
         let (mut head, mut records) = (Segment { len: 0, ..like }, Vec::new());
+        let last_write = like.times.1;
         for task in frames::tasks(bodies).filter(|task| !erased.contains(task.id)) {
             // This appends the task's record, and updates the head's length, dates and ids. It also changes `times`,
             // the times of the first and the last write, which are restored below so that the age stays the same.
-            head.add(&task, like.times.1, &mut records);
+            head.add(&task, last_write, &mut records);
         }
         Self { head: Segment { times: like.times, ..head }, records: records.into() }
     }
@@ -43,8 +44,9 @@ impl Excerpt {
     /// is any.
     pub(super) fn newest(mut head: Segment, bodies: &[&[u8]], bytes: usize, erased: &TaskSet) -> Self {
         let mark_of = |body: &[u8]| frames::decode::<PastTask>(body).as_ref().map(Mark::from).unwrap_or_default();
+        // Keep only the tasks in the head's range. `bodies` is sorted by serial number, so the number of tasks up to a
+        // mark is also the index of the first task after it.
         let count_up_to = |mark: Mark| bodies.partition_point(|body| mark_of(body).serial <= mark.serial);
-        // Keep only the tasks in the head's range. `bodies` is sorted by serial number.
         let mut bodies = bodies.get(count_up_to(head.after)..count_up_to(head.last)).unwrap_or_default();
 
         let mut len = 0;
@@ -54,6 +56,7 @@ impl Excerpt {
             len += frames::len(&[*body]);
             len > bytes && !is_newest
         });
+        // The excerpt then covers only the range after that task.
         if let Some(last_omitted) = last_omitted {
             (head.after, bodies) = (mark_of(bodies[last_omitted]), &bodies[last_omitted + 1..]);
         }
@@ -71,8 +74,8 @@ impl Excerpt {
         let (mut bodies, mut intact_end) = (Vec::<&[u8]>::new(), 0);
         let mut excerpts = Vec::new();
         for chain in segment.chains(records) {
-            // A chain is a run of intact records. If bytes and serial numbers are missing before it, there is damage:
-            // the current excerpt ends, and a new one begins.
+            // A chain is a run of intact records, and `place` is its range of bytes. If bytes and serial numbers are
+            // missing before it, there is damage: the current excerpt ends, and a new one begins.
             if chain.place.start > intact_end && chain.after.serial > head.last.serial {
                 excerpts.push(Self::new(head, bodies.drain(..), erased));
                 head = behind_damage(chain.after);

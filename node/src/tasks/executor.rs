@@ -11,6 +11,10 @@
 //! An attempt of an external worker (the *program*) is *relayed*: it takes the same path from `relay` on, but its
 //! handler only waits for that program. All calls come from the *control plane*, the thread of the node's own actors.
 //!
+//! Read `spawn` and `supervise_handler` first. Both use the attempt's `TaskCx`, the context that its handler gets. Its
+//! `cancelled` resolves when the attempt is told to stop, for whatever reason, and `grace` is the grace period from
+//! then on. `GRACE` is the short grace period that applies if another node may begin the task.
+//!
 //! # Invariants
 //!
 //! * Every attempt that ends without being stopped is reported exactly once. That includes a panic.
@@ -75,6 +79,7 @@ pub(crate) struct Handlers {
     cancel: CancellationToken,
     client: ClientPlace,
     files: FilesPlace,
+    /// The worker's lease, which is passed to the context of each attempt.
     lease: SharedLease,
     /// Watches the clients of attached tasks, which end when their client's session ends.
     attachments: Option<Arc<SessionWatcher>>,
@@ -176,8 +181,8 @@ impl Handlers {
     pub(crate) fn start(&self, run: RunOrder, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
         // In cluster version 3, the attempts of external workers are granted to the node itself. They arrive here with
         // a task type for which the node has no handler.
-        let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
-        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
+        let relaying_handler = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
+        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relaying_handler) else {
             // This should not happen, because the worker offers exactly these kinds.
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
@@ -188,14 +193,17 @@ impl Handlers {
     /// Spawns the Tokio task of one attempt. The task waits for the node's client, runs the handler, waits until the
     /// resources are free and the files have been copied, and then passes the outcome to `finish`.
     fn spawn(&self, run: RunOrder, mut work: HandlerRun, finish: impl FnOnce(Outcome) + Send + 'static) {
-        // A hook is told about the failure that has caused it.
+        // Wrap the handler of a hook, so that it is told about the failure that has caused it. A brought attempt is
+        // running already.
         if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
             work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
         }
 
-        // Register the attempt with the signals that stop it.
+        // The slot names its attempt, which is the parent of any tasks that the handler submits.
         let fence = run.grant.fence;
         work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));
+
+        // Register the attempt with the signals that stop it.
         let ending = StopSignal::from(self.cancel.child_token());
         let signals = StopSignals { ending: ending.clone(), stop_immediately: self.cancel.child_token() };
         let stop_immediately = signals.stop_immediately.clone();
@@ -235,7 +243,8 @@ impl Handlers {
                 AttemptSpan::default()
             };
 
-            // Run the handler.
+            // Build the handler's context, with the worker's lease, the attempt's reports and its trace. Then run the
+            // handler within the span.
             let cx =
                 TaskCx::new(&run, cluster, ending, client).under(lease).reporting_to(reports).in_trace(span.exported());
             let end = {
@@ -257,12 +266,14 @@ impl Handlers {
                 }
             };
 
-            // Release what the attempt held, copy its files, and report its end.
-            // The processes of a command may hold its resources for longer than its handler runs.
+            // Release what the attempt held. The processes of a command may hold its resources for longer than its
+            // handler runs.
             cx.resources_freed().await;
             // Closes the attempt's log and reports, so that the log is complete when the cluster learns of the end.
             drop(log_guard);
             span.end(cx.client(), end.as_ref().and_then(HandlerEnd::outcome));
+
+            // Give the attempt's files a second copy. An external worker's outcome does not wait for it.
             let is_command = !is_relayed && run.grant.kind == exec::KIND;
             if let Some(written) = end.as_ref().and_then(|end| end.written_files(&cx, is_command))
                 && let Some(files) = files.get().and_then(Weak::upgrade)
@@ -272,6 +283,8 @@ impl Handlers {
                     Box::pin(await_copies(copies, &cx, began, run.grant.timeout)).await;
                 }
             }
+
+            // Report the end.
             drop(registration);
             match (end, attachments) {
                 (Some(HandlerEnd::Reported(outcome)), _) => {
@@ -316,6 +329,8 @@ async fn supervise_handler(
     limit: Duration,
     stop_immediately: CancellationToken,
 ) -> HandlerEnd {
+    // The handler's future. Within `scope`, its waits for other tasks lend this slot. `timing` is set only if the
+    // attempt is relayed.
     let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
 
     // Resolves when the handler must be dropped: the attempt was cancelled, and its grace period has passed.
@@ -426,7 +441,8 @@ impl HandlerEnd {
         }
     }
 
-    /// Returns the files that need a second copy, if there are any.
+    /// Returns the files that need a second copy, if there are any: the outputs that a command's result names, and the
+    /// log of an attempt that has failed or was stopped.
     fn written_files(&self, cx: &TaskCx, is_command: bool) -> Option<AttemptFiles> {
         let (output, has_failed) = match self {
             Self::Reported(Outcome::Done { output, .. }) => (output, false),
@@ -489,6 +505,7 @@ fn failed(error: TaskError) -> Outcome {
     let (retry, decline, cause) = (error.is_retryable(), error.decline(), error.failure_cause());
     let mut output = error.into_output();
     output.truncate(MAX_VALUE);
+    // If the handler has declined the attempt, `could_run` is true if this worker would run the task the next time.
     match decline {
         Some(could_run) => Outcome::Declined { message, output, could_run, cause },
         None => Outcome::failed(cause, message, retry, output),

@@ -44,8 +44,9 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let is_voter = |node: NodeId| self.consensus.conf().is_some_and(|conf| conf.voters.contains(&node));
-        // Without a named target, consensus suggests one. A `refusal` of `None` means success without a transfer.
+        // Without a named target, consensus suggests one.
         let refusal = match to.or_else(|| self.consensus.transfer_target()) {
+            // That leadership has ended, or the target leads already. The request succeeds without a transfer.
             _ if epoch != self.consensus.epoch() || to == Some(self.node) => None,
             None => Some("no other voter answers".to_owned()),
             Some(transfer_target) if !is_voter(transfer_target) => {

@@ -88,6 +88,8 @@ impl StoreBackend for SharedDirectory {
     }
 
     fn list(self: Arc<Self>, directory: String) -> KeyPages {
+        // Each step reads one page of names. The first step opens the directory, and each step passes the open listing
+        // on to the next. The stream ends at an empty page, or if the directory does not exist.
         let next = move |open_listing: Option<ReadDir>| {
             let directory = directory.clone();
             self.run(move |root| match open_listing.map_or_else(|| fs::read_dir(root.join(directory)), Ok) {
@@ -114,6 +116,8 @@ impl StoreBackend for SharedDirectory {
 /// some file systems have none.
 fn write(root: &Path, path: &Path, mut source: CheckedSource) -> io::Result<()> {
     let (directory, root_metadata) = (path.parent().unwrap_or(root), root.metadata()?);
+
+    // Create the file's directory with the permissions of the root.
     if !directory.exists() {
         tolerate(ErrorKind::AlreadyExists, fs::create_dir(directory))?;
         // The mask leaves out the root's sticky bit, with which the master could not delete the files of other users.
@@ -122,11 +126,15 @@ fn write(root: &Path, path: &Path, mut source: CheckedSource) -> io::Result<()> 
         let _ = set_mode(SETGID | 0o777).or_else(|_| set_mode(0o777));
         sync_directory(root)?;
     }
+
+    // Give the draft the group and the permissions of the root, without the bits for execution.
     let mut draft = tempfile::Builder::new().prefix(DRAFT).tempfile_in(directory)?;
     if root_metadata.mode() & SETGID != 0 && draft.as_file().metadata()?.gid() != root_metadata.gid() {
         let _ = fchown(draft.as_file(), None, Some(root_metadata.gid()));
     }
     let _ = draft.as_file().set_permissions(Permissions::from_mode(root_metadata.mode() & 0o666));
+
+    // Write the content, and make it durable before the file gets its name.
     let mut part = Vec::new();
     while source.remaining() > 0 {
         source.read_part(&mut part, WRITE_MAX)?;

@@ -4,7 +4,7 @@
 //! that copy chunk by chunk, only as fast as the client downloads the backup. If this node does not hold the log, it
 //! uses the master's replica. In the backup, the files of the archive follow the state.
 //!
-//! `save` sends the description of the backup first. Each call of `BackupStream::next_part` then yields one encoded
+//! `save` sends the description of the backup first. Each call of `BackupStream::next_bytes` then yields one encoded
 //! *piece* of the response: first the chunks of the state (`chunk`), then the parts of the archive's files
 //! (`archive_part`), and finally the end marker.
 //!
@@ -51,6 +51,8 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
     // Refuse a command line that is too old to save a backup of this cluster version.
     crate::compat::check_backup_client(&headers, version)?;
+
+    // Describe the backup, and note it in the audit log.
     let bundles = if crate::compat::has_archive(version) { state.answer(count_bundles(&client)).await? } else { 0 };
     let status = state.node.status().await.ok_or_else(not_running)?;
     let description = Description {
@@ -82,12 +84,12 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
     // The state of the stream becomes `None` after the end marker.
     let rest = stream::try_unfold(Some(sending), |sending: Option<BackupStream>| async move {
         match sending {
-            Some(sending) => sending.next_part().await,
+            Some(sending) => sending.next_bytes().await,
             None => Ok(None),
         }
     });
-    let parts = stream::iter([Ok(first)]).chain(rest);
-    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(parts)).into_response())
+    let pieces = stream::iter([Ok(first)]).chain(rest);
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
 }
 
 /// Freezes the state of a replica.
@@ -109,7 +111,8 @@ struct BackupStream {
     frozen: FrozenId,
     /// The number of the next chunk of the frozen state. `None` after the last one.
     next_chunk: Option<u32>,
-    /// The position in the files of the archive, which follow the frozen state.
+    /// The position in the files of the archive, which follow the frozen state. Its `query` asks for the next part, and
+    /// is `None` after the last one.
     files: BackupCursor,
     /// Counts the results that these files lack. `None` if the client accepts an incomplete backup.
     check: Option<BackupCheck>,
@@ -122,8 +125,9 @@ struct BackupStream {
 }
 
 impl BackupStream {
-    /// Returns the next part of the file, and the rest of the backup unless this was the last part.
-    async fn next_part(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
+    /// Performs one step of the response's stream. Returns the next bytes, together with `self` for the following step,
+    /// or with `None` if these bytes are the end marker.
+    async fn next_bytes(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
         let (stopping, has_client_stalled) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
         let piece = tokio::select! {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
@@ -173,6 +177,7 @@ impl BackupStream {
     /// replaced meanwhile, so that it must be read again from its start.
     async fn archive_part(&mut self, query: Query) -> Result<Option<Bytes>, String> {
         let answer = read_part(&self.client, query).await.map_err(|error| error.to_string())?;
+        // The cursor moves on, and returns the part if it belongs in the backup.
         let Some(part) = self.files.advance(answer) else { return Ok(None) };
         if let Some(check) = &mut self.check {
             check.add(&part)?;

@@ -296,8 +296,12 @@ impl ShardSender {
             self.retry_at.get_or_insert(now);
         }
         match response {
+            // The actor has handled the whole batch.
             Response::Handled(id) => self.settle(now, (host, id), ALL_DONE, |_| None, orders),
+            // The batch has not reached the actor, and may be sent again.
             Response::Retry(id) => self.settle(now, (host, id), NONE_DONE, |_| None, orders),
+            // The response to a divisible batch: the host has taken its first `done` messages, and names those that
+            // have failed.
             Response::Settled { batch, done, failed, is_moving } => {
                 // A shard that is moving counts as progress, which keeps the casts in the lane from expiring.
                 let flight = owed.batches.get(&batch).filter(|_| is_moving);
@@ -313,6 +317,7 @@ impl ShardSender {
                 let failure = |message: &Message| (!message.is_call).then_some(DeliveryFailure::Unknown);
                 self.settle(now, (host, id), ALL_DONE, failure, orders);
             }
+            // The batch has not reached the actor, and must not be sent again, so all its messages fail.
             Response::Rejected(id, why) => self.settle(now, (host, id), ALL_DONE, |_| Some(why.clone()), orders),
             Response::Reply(id, outcome) => {
                 if let Some(ActorCall { key, .. }) = owed.calls.remove(&id) {
@@ -364,8 +369,9 @@ impl ShardSender {
         for (position, buffered) in messages.into_iter().enumerate() {
             let (Message { id, is_call, .. }, why) = (&buffered.message, failure(&buffered.message));
             let has_reached_actor = position < done && why.is_none();
-            // Any other message must be sent again or reported as failed. The exception is a call that is missing from
-            // `owed.calls`: its caller already has an outcome, and must not get a second one.
+            // Any other message must be sent again or reported as failed. If it is a call, the host owes no reply any
+            // more, so it is removed from `owed.calls`. If it is missing there, its caller already has an outcome, and
+            // must not get a second one.
             let needs_outcome = !has_reached_actor && (!is_call || owed.calls.remove(id).is_some());
             if needs_outcome && why.is_none() {
                 returned.push(buffered);
@@ -399,6 +405,7 @@ impl ShardSender {
         self.retry_at.get_or_insert(now + RETRY);
     }
 
+    /// Tries again to send a batch for each stalled key. A key that still has no usable host stalls again.
     fn retry_stalled(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.retry_at = None;
         mem::take(&mut self.stalled).iter().for_each(|key| self.send_next_batch(now, key, orders));

@@ -21,7 +21,7 @@ use crate::tasks::Tasks;
 use crate::types::TaskId;
 use crate::version::Version;
 
-/// A record of the archive in a snapshot image. `Children` is the exception.
+/// A record of the archive in a snapshot image. Only the variant `Children` never appears there on its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ArchiveItem {
     /// The settings and the counters of the archive.
@@ -90,8 +90,9 @@ impl Tasks {
                 catalog.bundle(number).is_some_and(|bundle| !bundle.is_stored())
             }
             ArchiveItem::Run(run) => {
-                // The range must have only finished tasks of its bundle. None of them may be in the index already, or
-                // still have a record in memory.
+                // `run.place` has the bundle and the stage that all tasks of the range share. The range must have only
+                // finished tasks of that bundle, and must not cross one of the fixed blocks into which the index
+                // divides the ids. None of its tasks may be in the index already, or still have a record in memory.
                 let ids = run.first..=run.last;
                 let covers_run = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
                 let is_valid = run.is_within_block()

@@ -13,6 +13,9 @@ warning, because many functions work although their annotations are imprecise. B
 in its ``Claims``, which values have not matched its own annotations. If any other value is a misfit at the receiver,
 the two sides have different versions of the code, and the receiver refuses it. Invalid JSON for a class is always
 refused.
+
+If the annotation cannot restore a type, the sender wraps the value in ``Exact``. The encoder then *tags* it: it writes
+the types into the JSON, under the key ``TAG``.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ class Expected:
     misfit is neither reported nor refused, and only the types that JSON loses are restored.
     """
 
-    #: The parameter's annotation, if that is a string.
+    #: The parameter's annotation, if that is a string. If it is not resolved, the two sides compare these strings.
     text = ""
     #: False if the annotation has a name that this process has not imported, so that it cannot check a value.
     is_resolved = True
@@ -63,10 +66,13 @@ class Expected:
         except RecursionError:
             return value, False  # The encoder names the cause.
         self._remark_misfit(notes, remarks)
+
         # `lost_type` describes a part of the value that the receiver will get with another type.
         lost_type = notes.loss
         if not lost_type and notes.misfit and self._decorator_may_convert:
             lost_type = loss_in(value)  # This misfit has caused no warning, but JSON may still change it.
+
+        # A value that does not match is listed in the claims, so that the receiver does not refuse it.
         matches = not (notes.misfit or notes.has_mistyped_set_items or self._is_datetime_for_date(value))
         if notes.needs_type_tags:
             # The receiver would take the plain JSON for another type. `Exact` makes the encoder send all types.
@@ -76,7 +82,11 @@ class Expected:
         return value, matches
 
     def received(self, value: Any, remarks: Remarks, *, matched_at_sender: bool = False) -> Any:
-        """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid."""
+        """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid.
+
+        ``matched_at_sender`` is true if the claims show that the value has matched the sender's annotation. A misfit is
+        then normally refused instead of only being logged.
+        """
         if self.shape is ANY or type(value) in self.shape.unchanged:
             return value
         # The items of a set arrive with their own types. If those have matched the sender's annotation, any difference
@@ -105,6 +115,7 @@ class Expected:
         return isinstance(value, datetime) and date in self.shape.unchanged and datetime not in self.shape.unchanged
 
     def _restore(self, value: Any, *, is_sending: bool, converts_set_items: bool = False) -> tuple[Any, Notes]:
+        """Convert a value to the annotated type, and return it with the findings of that conversion."""
         # A decorator may expect the plain JSON, which then must not be converted to a dataclass, a date or the like.
         converts = not self._decorator_may_convert
         notes = Notes(is_sending=is_sending, converts=converts, converts_set_items=converts_set_items)
@@ -125,7 +136,7 @@ class _UnknownParameter(Expected):
 
     def sent(self, value: Any, remarks: Remarks) -> tuple[Any, bool]:
         try:
-            return Exact(value) if loss_in(value) else value, True
+            return (Exact(value) if loss_in(value) else value), True
         except RecursionError:
             return value, False
 
@@ -139,7 +150,9 @@ class ExpectedArguments:
         self._positional: dict[str, Expected] = {}
         self._named: dict[str, Expected] = {}
         for name, parameter in signature.parameters.items():
-            shape = (reader := Reader()).shape_of(parameter.annotation, scope)
+            # The reader parses the annotation, and looks its names up in `scope`. It notes the names that it lacks.
+            reader = Reader()
+            shape = reader.shape_of(parameter.annotation, scope)
             # A default of `None` also allows `None` as an argument.
             shape = shape.or_none() if parameter.default is None else shape
             subject = f"the argument `{name}` of `{owner}`"
@@ -166,7 +179,7 @@ class ExpectedArguments:
         self._has_scalar = any(shape.is_scalar for shape in shapes)
         #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
         self._positions_may_shift = self.is_annotated and decorator_may_convert
-        self._first = (*self._by_position, self._more_positional)[0]
+        self._first = self._by_position[0] if self._by_position else self._more_positional
         #: The shape of the first positional parameter.
         self.first = self._first.shape
 
@@ -248,8 +261,10 @@ class ExpectedArguments:
         by_position, more = self._by_position, self._more_positional
         # Suppose that a decorator supplies `db` to `def f(db, x)`. The caller's first argument is then `x`. So with a
         # decorator, positions are trusted only if the call has a value for every positional parameter.
-        if self._positions_may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(by_position):
-            by_position, more = [], _UnknownParameter(more.subject)
+        if self._positions_may_shift:
+            given = len(args) + len(self._positional.keys() & kwargs.keys())
+            if given != len(by_position):
+                by_position, more = [], _UnknownParameter(more.subject)
         positional = [apply(str(n), by_position[n] if n < len(by_position) else more, it) for n, it in enumerate(args)]
         return positional, {key: apply(key, self._named.get(key, self._more_named), it) for key, it in kwargs.items()}
 

@@ -36,7 +36,9 @@ def failure_of(record: Record, raised: BaseException | None = None) -> StepFaile
     if cause is not None:
         failure = _with_class_of(cause, failure, record)
         failure.__cause__ = cause
-    # Walk along both chains of causes, and give each rebuilt error the traceback of its original.
+
+    # A traceback is not stored, so only the attempt that has run the code can show one. Walk along both chains of
+    # causes, and give each rebuilt error the traceback of its original.
     copy: BaseException | None = failure if cause is None else cause
     while copy is not None and raised is not None:
         copy.with_traceback(raised.__traceback__)
@@ -49,7 +51,7 @@ def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> S
 
     For a group, such as the error of a ``TaskGroup``, that is the nearest class which all its members have.
     """
-    # For an error that is not a group, `members_of` gives only that error.
+    # From here on, `cause` is the first member of a group. For any other error, `members_of` gives only that error.
     cause, *other_members = members_of(cause)
 
     # The result gets three layers of attributes: the plain failure's, the cause's, and the overrides.

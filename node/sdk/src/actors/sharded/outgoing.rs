@@ -68,7 +68,9 @@ struct OutgoingState {
     dropped: u64,
     /// The keys whose dropped messages were logged in the present interval of `drop_log`.
     logged_keys: HashSet<Box<str>>,
+    /// Divides time into the intervals for `logged_keys`.
     drop_log: Throttle,
+    /// Allows one warning per interval about calls without a response.
     timeout_log: Throttle,
     /// The time from which messages have waited for a first host, or of the last warning about that.
     without_host_since: Option<Nanos>,
@@ -282,6 +284,7 @@ impl OutgoingMessages {
                 }
                 () = self.deadline_changed.notified() => {}
             }
+            // Pass on whatever has arrived. This also fetches the sender's deadline, to which the timer is then set.
             let next = self.step(arrived.drain(..).filter_map(|delivery| match delivery {
                 RouterDelivery::Frame(from, ShardFrame::Responses(responses), _) => {
                     Some(SenderInput::Responses(from, responses))
@@ -334,6 +337,7 @@ impl OutgoingMessages {
                 },
                 SenderOrder::Failed(id, key, why) => match state.callers.remove(&id) {
                     Some(OutcomeReceiver::Waiting(caller)) => drop(caller.send(Err(why))),
+                    // A cast has no caller, and a reply port cannot carry an error. So the failure is only logged.
                     _ => {
                         let why = self.explain(state, &key, why, CAST_TIMEOUT);
                         self.count_dropped(state, &key, &why);
@@ -352,6 +356,7 @@ impl OutgoingMessages {
 }
 
 impl EndSenderOnDrop {
+    /// Runs the task of the sender: follows the placement, and receives responses, until the links end.
     async fn run(self, client: Client, deliveries: Deliveries) {
         let outgoing = &*self.0;
         tokio::select! {
@@ -364,6 +369,7 @@ impl EndSenderOnDrop {
 impl Drop for EndSenderOnDrop {
     fn drop(&mut self) {
         let (outgoing, mut state) = (&self.0, self.0.state.lock());
+        // The buffered casts count as dropped. The callers notice the end when their channels are dropped.
         let casts = std::mem::take(&mut state.sender).casts() as u64;
         (state.has_ended, state.dropped) = (true, state.dropped + casts);
         state.callers.clear();

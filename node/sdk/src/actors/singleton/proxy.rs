@@ -56,11 +56,14 @@ impl Client {
         envelope::check_serializable::<M>()?;
         let spec = singleton.into();
         let singleton = ActorId::singleton(&*spec.name);
+
+        // Wait until a node offers the singleton. `look` returns when the revision of the set is not zero any more.
         if !has_members(self, &singleton.kind).await? {
-            // Waits for the first change of the singleton's set of hosts, which is the first node that offers it.
             let offered = tokio::time::timeout(self.call_timeout(), look(self, &singleton.kind, Some(Revision(0))));
             offered.await.map_err(|_| Error::NoHost(spec.name.to_string()))??;
         }
+
+        // Reuse this client's proxy, unless it is stopping or has another message type. Otherwise start a new one.
         let mut proxies = self.proxies().lock().await;
         let is_usable = |proxy: &&ActorCell| {
             proxy.get_status() < ActorStatus::Draining && proxy.is_message_type_of::<M>() == Some(true)
@@ -79,7 +82,8 @@ impl Client {
     }
 }
 
-/// Returns true if a set has members. It does not read them, because every node may be one.
+/// Returns true if a set has members. It looks for the set's name in the list of sets, and does not read the members,
+/// because every node may be one.
 async fn has_members(client: &Client, set: &SetId) -> Result<bool, Error> {
     let range = SetRange { purpose: set.purpose, prefix: set.name.to_string(), after: String::new(), limit: 1 };
     let sets: Vec<SetLine> = client.read(Query::Shards(ShardQuery::Sets(range))).await?.try_into()?;
@@ -117,6 +121,7 @@ impl<M: Message> Actor for Proxy<M> {
 
     async fn handle(&self, _: ActorRef<M>, message: M, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
         let Some((queue, _)) = state else { return Ok(()) };
+        // `seal` encodes the message, and takes the reply port out of a call.
         match envelope::seal(message, self.version, MAX_ACTOR_VALUE) {
             Ok((body, port)) => {
                 // The cluster stores the reply for as long as the caller waits for it.
@@ -136,6 +141,7 @@ impl<M: Message> Actor for Proxy<M> {
 }
 
 impl ProxyWriter {
+    /// Writes the queued messages in batches, until the proxy has dropped the queue.
     async fn run(self, mut queued: mpsc::Receiver<ProxyMessage>) {
         while let Some(first) = queued.recv().await {
             let (mut bytes, mut batch) = (first.0.size(), vec![first]);

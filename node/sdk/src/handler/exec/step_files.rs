@@ -26,11 +26,11 @@ use tempfile::TempDir;
 use super::handler::written;
 use super::waiting;
 
-/// The environment variable with the prefix of the keys of all steps of the task.
+/// The environment variable with the prefix of the idempotency keys of all steps of the task.
 #[doc(hidden)]
 pub const STEP_PREFIX: &str = "TENURE_STEP_PREFIX";
 
-/// The variable with the key of one step, for its command and its undo command.
+/// The environment variable with the idempotency key of one step, for its command and its undo command.
 #[doc(hidden)]
 pub const STEP_KEY: &str = "TENURE_STEP_KEY";
 
@@ -117,8 +117,10 @@ impl StepFiles {
 /// Opens and locks the marker of a name. Returns `None` if the name is in use.
 fn marker(directory: &Path, name: &str) -> io::Result<Option<File>> {
     fs::create_dir_all(directory)?;
+    // A step's name need not be a valid file name, so the file is named after the first 128 bits of its hash.
     let hash = Sha256::digest(name.as_bytes()).iter().take(16).fold(0_u128, |sum, byte| (sum << 8) | u128::from(*byte));
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(directory.join(hash.to_string()))?;
+    // The name is in use if another process has locked the marker, or if `finish` has given it a length.
     let is_running = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
     let is_free = !is_running && file.metadata()?.len() == 0;
     Ok(is_free.then_some(file))
