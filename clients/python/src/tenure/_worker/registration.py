@@ -95,7 +95,7 @@ class Registration:
         self._is_draining = False
         self._drain_lock = threading.Lock()
         #: The value of ``link.moves`` when a node last confirmed the drain. After a move, the next node must be told.
-        self._moves_at_drain: int | None = None
+        self._drained_at: int | None = None
         #: Set when the registration has ended permanently, because its lease is lost or the worker has left.
         self._has_ended = threading.Event()
         #: The time in seconds that functions get to end before the lease runs out.
@@ -182,7 +182,7 @@ class Registration:
     def _room(self) -> int:
         """Return the number of attempts that a poll may ask for."""
         # No poll is sent during a move, or before the present node knows of the drain.
-        if not self.link.is_settled.is_set() or (self._is_draining and self._moves_at_drain != self.link.moves):
+        if not self.link.is_settled.is_set() or (self._is_draining and self._drained_at != self.link.moves):
             return 0
         # The pool counts the slot of every waiting attempt as free. But the node lets at most `lent_max` attempts lend
         # their slots, so subtract the excess.
@@ -385,11 +385,11 @@ class Registration:
     def _announce_drain(self) -> bool:
         """Tell the present node that the worker stops. Returns true if the node knows it."""
         moves = self.link.moves
-        if self._moves_at_drain != moves and self.link.is_settled.is_set():
+        if self._drained_at != moves and self.link.is_settled.is_set():
             with suppress(TenureError):  # Attempts that the node gives to this worker are handed back at its end.
                 self.link.ask("drain", {}, timeout=self._ttl / 4)
-                self._moves_at_drain = moves
-        return self._moves_at_drain == moves
+                self._drained_at = moves
+        return self._drained_at == moves
 
     # ---- the lease ----
 
@@ -465,7 +465,7 @@ class Registration:
                 return  # The response is too late, because functions may have been stopped meanwhile.
             self._renew(sent_at)
             if orders["stop"]:
-                self._stop_by_order([runs[fence] for fence in orders["stop"] if fence in runs])
+                self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
 
             # Move although the heartbeat has succeeded, if the node is shutting down, other requests fail, or an
             # earlier try is unresolved. No heartbeat is sent during the search, so it gets only a quarter of the TTL.
@@ -533,7 +533,7 @@ class Registration:
         # The grace period is the margin, less the time by which this stop is already overdue.
         self._pool.stop([run], self._margin + min(0.0, self._stop_at + run.start.survives - now()))
 
-    def _stop_by_order(self, runs: list[Run]) -> None:
+    def _stop(self, runs: list[Run]) -> None:
         """Stop attempts at the order of the node."""
         with self._changed:
             for run in runs:
