@@ -1,4 +1,13 @@
 //! Queries of the replicated state. A query changes nothing, and is not written to the log.
+//!
+//! For example, a client sends `Query::Get` with a key, and receives `Answer::Value`. The query reaches a node's
+//! *replica*, the state machine that holds the log and the state, which usually just asks the state. The replica itself
+//! answers the queries that need more, such as past changes. It also delays the answers to queries such as `Await`
+//! until their condition holds.
+//!
+//! Variants are encoded by their position, so they are in the order of their introduction, and not by subject. "Since"
+//! names the first cluster version that has a query. `right` means a coordination primitive, such as a lock, and
+//! `Outside` an external worker.
 
 use std::sync::Arc;
 
@@ -397,6 +406,7 @@ impl Query {
     #[must_use]
     pub fn waits(&self) -> bool {
         use Query::{Await, AwaitClaim, AwaitEnd, AwaitNodes, AwaitRight};
+        // `OLDEST_NODE` is an `AwaitNodes` with a special hash. It stands for another query, which does not wait.
         matches!(self, Await(_) | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
             || matches!(self, Self::TaskOutcome { waits: true, .. })
             || (matches!(self, AwaitNodes { .. }) && *self != Self::OLDEST_NODE)

@@ -15,6 +15,10 @@
 //! State machines in `protocol::worker` make the decisions: `Workers`, which `tell` reaches, about sessions and leases,
 //! [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
 //!
+//! If an attempt is cancelled, its handler must not return while the program may still run it. So the handler waits
+//! for up to one lease, and this file sends it two signals through `RelayTiming`: `still_runs` restarts that wait, and
+//! `is_told` ends it.
+//!
 //! A program can move to another node and keep its attempts. Its time at one node is a *stay*, and an `Address`
 //! identifies one stay.
 //!
@@ -128,9 +132,11 @@ struct Relayed {
 impl HttpWorkers {
     /// Creates the table for a node with this offer.
     pub(crate) fn new(own: &WorkerOffer) -> Self {
-        // The node leaves its resources out of its offer if the offer cannot hold both the resources and the shares.
+        // Each task type of a share takes one label in the node's offer, and the number of labels is limited. The
+        // node's resources do not count against that limit here, because the node leaves them out of its offer if the
+        // offer cannot hold both.
         let max_labels = WorkerOffer { resources: Resources::default(), ..own.clone() }.max_labels();
-        // One label stays free for reporting a failing task type.
+        // The node's own labels are subtracted, and one more label stays free for reporting a failing task type.
         let kinds_max = SHARED_KINDS_MAX.min(max_labels.saturating_sub(own.labels.len() + 1));
         Self {
             table: Mutex::default(),
@@ -269,8 +275,8 @@ impl HttpWorkers {
         }
     }
 
-    /// Closes a worker: from now on, it gets only the attempts that its waiting parent tasks may need. A share gets
-    /// none.
+    /// Closes a worker that wants to finish its work. Its attempts may be waiting for child tasks, so it still gets the
+    /// attempts that these may need, but no others. A share gets none.
     pub(crate) fn close(&self, id: &str) {
         let mut table = self.table.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
@@ -334,6 +340,7 @@ impl HttpWorkers {
         fences.into_iter().for_each(|fence| self.abandon(table, fence));
     }
 
+    /// Removes an attempt from the table, and ends its handler without a result from a worker.
     fn abandon(&self, table: &mut HttpWorkerTable, fence: Fence) {
         if let Some(mut relayed) = table.attempts.remove(fence) {
             self.step(&mut relayed, HandoutInput::Abandoned);
@@ -342,6 +349,7 @@ impl HttpWorkers {
 
     /// Gives an input to the state machine of an attempt, and ends the handler if the state machine decides that.
     fn step(&self, relayed: &mut Relayed, input: HandoutInput<'_>) {
+        // The state machine first learns of any cancellation, because that affects how the attempt ends.
         if relayed.attempt.cx.is_cancelled() {
             relayed.handout.step(HandoutInput::Stop);
         }
@@ -353,6 +361,7 @@ impl HttpWorkers {
         relayed.answer(Err(if retry { TaskError::retry(message) } else { TaskError::fatal(message) }));
     }
 
+    /// Sends an input to the state machine of the node's worker.
     fn tell(&self, input: Input) {
         if let Some(feed) = self.feed.get() {
             feed(input);
@@ -401,6 +410,7 @@ impl Relayed {
         self.attempt.cx.fence()
     }
 
+    /// Returns true if the attempt still waits to be fetched, and is meant for this worker.
     fn is_free_for(&self, worker: &HttpWorkerRecord) -> bool {
         self.handout.is_queued() && self.owner == worker.address() && worker.kinds.contains(&self.attempt.kind)
     }

@@ -45,8 +45,9 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
         .chain(ids_during_search)
         // Skip the leader, whose process id is the id of the session, if a cheap test shows that it has ended.
         .filter(|&id| id != session || !is_ended_child(id))
-        // A process that `/proc` hides counts as running. The leader is an exception, because it stays a zombie until
-        // its parent reaps it.
+        // Keep the processes of this session that have not ended. If `/proc` hides a process (`None`), it counts as
+        // running, because `getsid` has found it. That does not hold for the leader, which `getsid` also finds as a
+        // zombie until its parent reaps it.
         .filter(|&id| getsid(Some(id)) == Ok(session) && proc::numbered(id).map_or(id != session, |it| !it.has_ended))
         .collect();
     Vec::from_iter(members)
@@ -95,6 +96,8 @@ fn marked_sessions(mark: ProcessMark) -> impl Iterator<Item = Pid> {
 /// because a candidate may start a child and exit before it is tested, as a daemon does.
 fn ids_from_now_on(mut last_id: impl FnMut() -> Option<i32>) -> impl Iterator<Item = Pid> {
     let mut last = last_id();
+    // Each round yields the ids that were assigned since the previous round. The rounds end when there are no new ids,
+    // too many, or when the ids have wrapped around.
     let rounds = iter::from_fn(move || {
         let (then, now) = (last?, last_id()?);
         last = Some(now);
@@ -116,6 +119,7 @@ pub(super) struct Starts(Mutex<VecDeque<(Pid, Instant)>>);
 pub(super) static STARTS: Starts = Starts(Mutex::new(VecDeque::new()));
 
 impl Starts {
+    /// Records that this process has started a session, not before the time `begun`.
     pub(super) fn note(&self, session: Pid, begun: Instant) {
         let mut starts = self.0.lock();
         starts.push_front((session, begun));
@@ -141,6 +145,7 @@ fn with_census(search: impl FnOnce(&mut Census, Option<i32>) -> Vec<Pid>) -> Vec
     shared.take_if(|census| census.taken.elapsed() > AGE_MAX || census.newer(last).is_none());
     let census = shared.get_or_insert_with(|| {
         let census = Census::take(last);
+        // Processes may have started while the list was made, so read the last id again.
         last = last_id();
         census
     });

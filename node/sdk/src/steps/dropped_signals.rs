@@ -22,7 +22,8 @@
 //! steps, and `journal.open()` is the part of it that tracks the steps which the handler awaits.
 //!
 //! The record of a step has two positions: `number` counts the steps as they are created, and `end_order` as they end.
-//! `end_order` is zero until the step has ended.
+//! `end_order` is zero until the step has ended. A wait is *passed* once it has returned to the handler in this
+//! attempt, and *left out* if it has delivered a signal to an earlier attempt, but this attempt has not reached it.
 //!
 //! There are three harmless reasons to leave out a wait, and they cause most of the special cases below:
 //!
@@ -79,12 +80,20 @@ impl Reopening {
 
 /// Returns the error that pauses the task if the wait `active`, which the handler is about to open, would take the
 /// place of another. `sources` are the names of the signals and steps that can end the new wait.
+///
+/// The new wait replaces a left-out wait in two cases:
+///
+/// * It accepts the same signal, and the old wait has ended after the last wait that the handler has passed. For
+///   example, the wait `approval` has become a wait for the first of `approval` and `refusal`.
+/// * It stands at the same position: the old wait is the stored step whose outcome would come next. For example,
+///   `item-1` was renamed to `product-1`.
 pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: &[String]) -> Option<TaskError> {
     if active.cx.has_checkpoint() || active.reopening() == Some(Reopening::DiscardedSignal) {
         return None;
     }
     let old = find_wait(active.cx, |steps| {
-        // After a rollback, a loop continues at its withdrawn wait, whatever the other code has done there.
+        // Newer code may have withdrawn the next wait of a loop, and done something else in its place. After a
+        // rollback, the loop rightly continues at that withdrawn wait, so its position is not checked.
         let resumes_loop = active.reopening().is_some() && !steps.passage.loop_of(&active.name).is_empty();
 
         // Find the stored step that the earlier code has received next at this point. A handler calls `patched` to
@@ -93,8 +102,6 @@ pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: 
         let ends = steps.unreached.values().filter(|step| !step.is_patch).map(|step| step.end_order);
         let next_end = ends.filter(|order| *order > new.after_step).min().filter(|_| !resumes_loop);
 
-        // The new wait replaces an old one in two cases. Either it accepts the signal that the old one has received
-        // since the handler's last wait, or the old one is that next step.
         steps.last_left_out(|wait| {
             // The `winner` of a wait is the source that has ended it.
             let is_same_signal = sources.contains(wait.winner.as_ref().unwrap_or(&wait.name));
@@ -129,7 +136,7 @@ pub(super) async fn pause_before_end(cx: &TaskCx, ending: Result<&Bytes, &TaskEr
     {
         return None;
     }
-    // A signal that no code has received returns to the queue.
+    // A signal that no code has received returns to the queue, and is then not lost. So check again afterwards.
     withdraw_waits(cx).await;
     let wait = find_wait(cx, |steps| steps.dropped_wait())?;
     let remedy = format!(", or end the task with `tenure task resume {} --result VALUE`", cx.task());
@@ -173,8 +180,9 @@ impl<'a> StepSurvey<'a> {
         self.cut_off_wait().or_else(|| {
             // No loop is cut short. Another left-out wait is harmless only if it was removed from the code.
             let wait = self.last_left_out(|_| !self.has_checkpoint)?;
-            // A passed wait that was created before the left-out wait, but ended after it, shows a rollback: the
-            // handler has returned to a wait of the earlier code.
+            // Suppose that the first code waits at `a`. The second code leaves `a` behind, and receives a signal at
+            // `b`. After a rollback, the handler passes `a`, and rightly never reaches `b`. The sign of this is a
+            // passed wait that was created before the left-out wait, but has ended after it.
             let is_rolled_back =
                 self.passage.waits().any(|it| it.number < wait.number && it.end_order > wait.end_order);
             let is_removed = is_rolled_back || self.continues_after(wait, |name| !self.unreached.contains_key(name));
@@ -186,6 +194,7 @@ impl<'a> StepSurvey<'a> {
     /// cart, that is `item-5`.
     fn cut_off_wait(&self) -> Option<&'a StepRecord> {
         self.last_left_out(|wait| {
+            // These are the passed waits of the same loop, such as `item-1` to `item-3`.
             let passed = self.passage.loop_of(&wait.name);
             if !self.has_checkpoint {
                 return passed.iter().any(|it| it.end_order < wait.end_order);
@@ -204,9 +213,13 @@ impl<'a> StepSurvey<'a> {
         waits.into_iter().rfind(|&wait| condition(wait))
     }
 
-    /// Returns true if the handler is evidently past the loop of this wait. Either it has reached a stored step after
-    /// the wait, or it has passed a whole iteration without an added step, so that the step which it begins next cannot
-    /// be a new part of the loop's body.
+    /// Returns true if the handler is evidently past the loop of this wait.
+    ///
+    /// Suppose that the handler begins a new step after `item-3`. The loop may have ended, or a deployment may have
+    /// added that step to the loop's body, so that `item-4` still follows. Two observations rule the latter out:
+    ///
+    /// * The handler has passed a whole iteration, from one wait to the next, without any added step.
+    /// * Since its last wait, it has reached a stored step that came after the left-out wait.
     fn has_left_loop(&self, wait: &StepRecord) -> bool {
         let (passed, path) = (self.passage.loop_of(&wait.name), &self.passage.path);
         let (Some(first), Some(last)) = (passed.first(), passed.last()) else { return false };
@@ -219,11 +232,14 @@ impl<'a> StepSurvey<'a> {
             || self.continues_after(wait, |name| path[last.place..].iter().any(|reached| reached == name))
     }
 
-    /// Returns true if the handler has reached a stored step after this wait. The search skips unreached steps that
-    /// only run code (`StepKind::Run`), but ends at the next wait or child. Later steps prove nothing, because the new
-    /// code may have added them in front of the wait.
+    /// Returns true if the handler has skipped this wait, and has continued with the stored steps right after it.
+    ///
+    /// Suppose that the wait was followed by the steps `check` and `pay`, which run code (`StepKind::Run`), and then by
+    /// another wait. Reaching any of these three counts. Steps beyond the first unreached wait or child prove nothing,
+    /// because the new code may have added them in front of the wait.
     fn continues_after(&self, wait: &StepRecord, is_reached: impl Fn(&str) -> bool) -> bool {
         let later = self.known.all().filter(|step| follows(step, wait));
+        // The first step that is either reached or no `Run` step decides.
         let deciding = later.filter(|step| step.kind != StepKind::Run || is_reached(step.name.as_str()));
         deciding.min_by_key(|step| step.position()).is_some_and(|step| is_reached(step.name.as_str()))
     }

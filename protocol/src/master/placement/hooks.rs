@@ -5,6 +5,10 @@
 //! running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a flood of failures takes
 //! at most one slot of each worker from more urgent work.
 //!
+//! Suppose that all four slots of a node run long tasks. A hook that calls a handler gets the next slot that becomes
+//! free, because a handler may rely on the number of slots. A hook that runs a command need not wait at all: the node
+//! runs it as a fifth attempt, in an *extra* slot.
+//!
 //! A *placement* is one pass in which the master assigns ready tasks to workers. It calls `place` twice: with
 //! `HookSlot::Next` before it places other tasks, and with `HookSlot::Extra` afterwards. `place` visits the queue of
 //! each *class* of hooks, which are hooks with the same requirements. `Candidates` tracks the capacity that the workers
@@ -48,10 +52,10 @@ impl HookSlot {
 /// Places at most `limit` of the hooks that get such a slot.
 pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: usize) -> Vec<TaskPlacement> {
     let mut candidates = Candidates::new(cluster);
-    // A *suspect* is a task that may have killed its workers, so it waits for a worker on which nothing else begins.
-    // `isolate` places suspects. With a limit of 0, it only excludes the workers that are kept free for them.
+    // Hooks must not disturb the *suspects*: tasks that may have killed their workers, and that therefore wait for a
+    // worker on which nothing else begins. `isolate` is told to place 0 of them, so it only excludes the workers that
+    // are kept free for them. While a suspect waits, no hook is prefetched to a worker without a free slot either.
     isolate(cluster, &mut candidates, 0);
-    // To prefetch is to grant a task to a worker without a free slot. That is off while a suspect waits.
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
 
     let mut queues =
@@ -62,6 +66,7 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
     let (mut placements, mut workers_with_new_hook) = (Vec::new(), BTreeSet::new());
     for (class, tasks) in queues {
         for (Reverse(priority), _, task) in tasks.ranks().take(limit - placements.len()) {
+            // The time limit may differ between the hooks of a queue, so it is filled in for each hook.
             let class =
                 TaskClassRef { time_limit: cluster.live_tasks.time_limit(task, priority, class.requirements), ..class };
             let found = match slot {

@@ -35,7 +35,7 @@ enum RetentionReason {
     /// replayed.
     DeadFollower,
     /// It is the replay of a dead task that is still stored, and its idempotency key is the only sign that the dead
-    /// task was replayed. Only until cluster version 8.
+    /// task was replayed. Without it, that task could be replayed a second time. Only until cluster version 8.
     ReplayMark,
     /// The undo task of one of its steps has failed, and the replay of that task reads the step's value (W27).
     UndoneValue,
@@ -54,7 +54,7 @@ pub(in crate::tasks) enum Removal {
     Eviction,
     /// It moves to the archive before its retention period ends.
     Archive,
-    /// Its job is removed, or its member has a new task.
+    /// It has left its job, because the job is removed, or because a retry has given the member a new task.
     Discard,
     /// An operator drops a dead task.
     Drop,
@@ -69,8 +69,10 @@ impl Removal {
     const fn prevented_by(self) -> &'static [RetentionReason] {
         use RetentionReason::*;
         match self {
+            // The first three reasons say that the task is still in use, and stop every cause but `Discard`.
             Self::Expiry => &[Stopping, Closing, Job, Pin, UndoneValue],
             Self::Eviction | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
+            // Archiving is optional, so almost every reason postpones it.
             Self::Archive => &[
                 Stopping,
                 Closing,
@@ -83,7 +85,9 @@ impl Removal {
                 SignalIds,
                 Undelivered,
             ],
+            // The job itself has let go of the task, so only the needs of other tasks and of operators count.
             Self::Discard => &[Pin, DeadFollower, ReplayMark, UndoneValue, Undelivered],
+            // The operator has named this very task, which overrides the needs of other tasks.
             Self::Drop => &[Stopping, Closing, Job],
             Self::CleanUp => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, ReplayMark, UndoneValue],
         }
@@ -143,8 +147,8 @@ impl Tasks {
         self.forget_attachments(id);
         self.uploads.release(record.options.uploads(), cause);
 
-        // A workflow and its replays form a *line*, which remembers the idempotency keys of their children. This task
-        // does not need that memory any more.
+        // A workflow and its replays form a *line*, with shared data about the idempotency keys of their children. This
+        // task stops being one of the users of that data.
         self.leave_line(&record);
         // If this was a failed undo task, the record of the task whose step it undoes may expire.
         self.review_undone(self.workflows.failed_to_undo(id));

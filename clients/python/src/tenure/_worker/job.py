@@ -10,9 +10,11 @@ if the task must wait or pause.
 A step can end the attempt early, for example for a long sleep. It raises an exception, which is also recorded in
 ``state.ending``, so that it determines the outcome even if the function catches it.
 
-The hooks see a pause as an error, because the function was cut off and a hook must not commit its work. They see no
-error for a wait or a restart, which are part of the function's normal course. That is why the function runs inside
-these context managers, from the outermost to the innermost:
+Suppose that a hook wraps each attempt in a database transaction. If the task sleeps or restarts, that is a part of the
+function's normal course, so the hook should see no error, and commit. If the task pauses, the function was cut off, so
+the hook should see an error, and roll back. Both cases arrive as the exception ``Suspended``. It is therefore absorbed
+inside the hooks, and ``raise_cause`` then raises an ordinary error only for a pause. These are the context managers
+around the function, from the outermost to the innermost:
 
 1. ``_Pausing`` absorbs the error that its ``raise_cause`` has raised to show the hooks a pause.
 2. ``own_flask_context`` keeps attempts from sharing an application context of Flask, and thus a database session.
@@ -83,6 +85,7 @@ class Job:
                     call = self._bind_or_pause()
                     with ending_children():
                         try:
+                            # This thread is recorded only while it is in the function itself, and not in a hook.
                             self.thread = threading.get_ident()
                             result = call()
                         finally:
@@ -216,6 +219,8 @@ class Job:
     def _outcome(self, output: bytes) -> Outcome:
         """Return the outcome of a function that has returned. If a step has ended the attempt, that prevails."""
         state = self.state
+        # The effects may be impossible to send, which the block can turn into a pause. If the attempt is suspended, for
+        # this or an earlier reason, `state.ending` has that error, and `done` is not used.
         with self._until_suspended():
             done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored, state.is_evictable)
         return done if state.ending.error is None else self.ending()
@@ -272,6 +277,7 @@ class _Pausing:
 
 
 def _trace(error: BaseException) -> str:
+    """Return the traceback of an error for the task's log, with tokens masked and a limited length."""
     if isinstance(error, NotJson):
         return ""
     # The first frame is ours.

@@ -99,6 +99,8 @@ class Runner:
 
     The thread that calls :meth:`run` calls the hooks, and is the first choice for each function. So with one slot, a
     function can use signals, and connections that are bound to the thread that has opened them.
+
+    A child that is a process uses a subclass, which can override ``prepared``, ``receive``, ``handle`` and ``end``.
     """
 
     #: True if the child is a whole process, which the supervisor can kill, and not a thread.
@@ -163,7 +165,7 @@ class Runner:
                 self._django.close_all()
 
     def prepared(self) -> None:
-        """Called after the hooks."""
+        """Called after the start hooks, and before the child reports that it is ready. It is for subclasses."""
 
     def receive(self) -> list[Message] | None:
         """Return the next messages of the supervisor, or ``None`` if it has ended."""
@@ -181,6 +183,7 @@ class Runner:
         elif isinstance(message, Aborted):
             self._call_abort_hooks(message)
         elif isinstance(message, Lease):
+            # Leases arrive regularly, so each is also the occasion to report the status of all jobs.
             self._uplink.lease = message
             if news := [one for job in self.jobs.copy().values() for one in _status_messages(job)]:
                 self.channel.send(*news)
@@ -332,9 +335,11 @@ class Runner:
     def _finish(self, outcome: Outcome) -> None:
         """Report the outcome of a function, but first wait for its work if the attempt was stopped or has timed out."""
         job = self.jobs[outcome.fence]
-        # `ending` records whether a step has ended the attempt. It is overdue if the function's code still runs.
+        # A step can end the attempt, for example to sleep. `ending` then has its exception, and is *overdue* if the
+        # function's code has not ended in time after that.
         attempt, ending = job.attempt, job.state.ending
-        # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
+        # Code of the attempt may still run if a step is active, for example after its timeout, if the ending is
+        # overdue, or if it was a cancellation. Neither the step's next try nor its undo task may overtake that code.
         may_still_run = (
             job.state.steps.are_active or ending.is_overdue() or isinstance(ending.error, asyncio.CancelledError)
         )
@@ -349,7 +354,8 @@ class Runner:
         # An attempt with resources waits without a limit, because its work may still use them.
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
         while (steps.are_active or not work.has_ended()) and not self._is_ending:
-            # For a stopped attempt in its own process, there is no timeout, because the supervisor ends the process.
+            # Give up after the timeout. The exception is a stopped attempt in a child that is a process, because the
+            # supervisor will kill that process.
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
                 break
             # `abandon_calls` gives up the blocked calls in thread pools. It returns false if there is other work, too.
@@ -484,7 +490,13 @@ class _Uplink:
 
 @dataclass
 class _RunnerHost(Host):
-    """Serves one attempt through the supervisor of its runner."""
+    """Provides the services that one ``Attempt`` needs, through the supervisor or directly from the cluster.
+
+    ``save`` stores a checkpoint, ``undo`` records an undo task, and ``write`` adds a line to the task's log. ``lend``
+    lends the slot or takes it back. ``has_lease`` says if the code of a step may begin, ``is_draining`` if the task
+    should continue on another worker, and ``has_retry`` if another attempt can follow a failure. ``open_steps`` creates
+    the object that runs and stores the task's steps.
+    """
 
     uplink: _Uplink
     start: Start

@@ -9,6 +9,10 @@ The calls may have another order in each attempt, so children are matched by the
 ``places_of`` returns the *place* of its call, which is an index into the list of calls, or ``None`` if no call matches.
 In that case the code has changed, and the task pauses by raising ``Suspended`` with a reason.
 
+A ``Record`` is a step as the cluster stores it. Its field ``children`` only summarises the children, for example as
+``{"total": 1000, "submitted": 600, …}``, and ``Store.children(record)`` reads them. A child's *position* is its index
+in the order of submission, which may differ from the place of its call.
+
 In a replay, a step may continue the *former children*, which the replayed task has submitted. They are matched in the
 same way. The cluster refuses the step if that leaves out a former child with finished work, and the task then pauses.
 """
@@ -39,9 +43,10 @@ Child = Mapping[str, Any]
 
 
 class Children:
-    """The children of one step: one task of the type ``kind`` for each input.
+    """The children of one step. The arguments ``kind`` and ``inputs`` follow the two forms of ``map``.
 
-    If ``inputs`` is ``None``, then ``kind`` is instead the list of calls.
+    Either ``kind`` is a task function or a task type, and there is one child for each item of ``inputs``. Or ``inputs``
+    is ``None``, and ``kind`` is the list of calls.
     """
 
     def __init__(self, store: Store, name: str, kind: Any, inputs: Any) -> None:
@@ -78,6 +83,7 @@ class Children:
         submitted_places = set(self._places(list(self._store.children(record)), calls) if record else ())
         missing = [call for place, call in enumerate(calls) if place not in submitted_places]
 
+        # Submit them after the existing children. `checked` makes sure that `undo` is a call.
         undo = None if undo is None else checked(undo, "`undo`")
         new = self._continuing(missing, former, len(submitted_places)) if former else [*map(NewChild, missing)]
         return self._store.add_children(self._name, new, len(submitted_places), undo, given(options))
@@ -91,6 +97,7 @@ class Children:
         # The store lists the children of a step, so the former children are wrapped in a record.
         former_step = {"name": self._name, "is_reached": False, "children": former}
         children = list(islice(self._store.children(former_step), submitted, submitted + len(calls)))
+        # Each former child's position goes to its matching call, or else to the next call without a match.
         places = places_of(children, calls)
         taken = set(places)
         unmatched = (NewChild(call) for place, call in enumerate(calls) if place not in taken)
@@ -102,7 +109,8 @@ class Children:
 
     def outcomes(self, record: Record) -> list[Any]:
         """Return for each input the outcome of its own child."""
-        # `only` summarises the single child of a step, and may lack the input. Without it, the store reads the child.
+        # If a step has a single child, its record includes that child as `only`, which saves a request. But that copy
+        # may lack the input, which the matching needs. Clearing it makes the store read the child from the cluster.
         if "only" in record.get("children", ()):
             record = {**record, "children": {**record["children"], "only": None}}
         children = list(self._store.children(record))

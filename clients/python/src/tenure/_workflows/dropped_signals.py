@@ -16,7 +16,9 @@ points. Read these methods first:
 3. ``check_end``: the task returns its result, fails permanently or restarts.
 
 Each check compares the stored steps with the steps that this attempt has reached. A stored step is a ``Record``, and
-has two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end.
+has two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end. ``Records.earlier``
+lists the steps that earlier attempts have reached. A wait is *passed* once it has returned to the function in this
+attempt, and *left out* if it has delivered a signal to an earlier attempt, but this attempt has not reached it.
 
 Unchanged or restored code can leave out a wait, too. This is harmless, and causes most of the special cases below:
 
@@ -88,7 +90,13 @@ class DroppedSignals:
     def check_new_wait(self, name: str, sources: Collection[str], progress: Progress) -> None:
         """Pause the task if the new wait ``name`` takes the place of an old one.
 
-        ``sources`` are the names of the signals and steps that can end the new wait.
+        ``sources`` are the names of the signals and steps that can end the new wait, and ``progress`` is the point at
+        which the function opens it. The new wait replaces a left-out wait in two cases:
+
+        * It accepts the same signal, and the old wait has ended after the last wait that the function has passed. For
+          example, the wait ``approval`` has become a wait for the first of ``approval`` and ``refusal``.
+        * It stands at the same position: the old wait is the stored step whose outcome would come next. For example,
+          ``item-1`` was renamed to ``product-1``.
         """
         # A wait in `discarded_waits` is not really new: an operator has discarded its signal, so that it waits again.
         if self._records.has_checkpoint or name in self._records.discarded_waits:
@@ -141,8 +149,9 @@ class DroppedSignals:
         # No loop is cut short. Another left-out wait was merely removed if the function has continued after it.
         if (wait := self._last_unexplained(self._left_out())) is None or self._continues_after(wait, self._reached):
             return None
-        # A passed wait that was created before the left-out wait, but ended after it, shows a rollback: the function
-        # has returned to a wait of the earlier code.
+        # Suppose that the first code waits at `a`. The second code leaves `a` behind, and receives a signal at `b`.
+        # After a rollback, the function passes `a`, and rightly never reaches `b`. The sign of this is a passed wait
+        # that was created before the left-out wait, but has ended after it.
         passed = (it.record for loop in [*self._loops.values()] for it in loop)
         is_rolled_back = any(it["number"] < wait["number"] and it["end_order"] > wait["end_order"] for it in passed)
         return None if is_rolled_back else wait
@@ -169,6 +178,7 @@ class DroppedSignals:
 
         def is_in_shortened_loop(wait: Record) -> bool:
             passed, end = [it.record for it in self._loops.get(_loop_of(wait["name"]), ())], wait["end_order"]
+            # The loop is cut short if the function has passed an earlier wait of it, such as `item-3` for `item-5`.
             if not self._records.has_checkpoint:
                 return any(it["end_order"] < end for it in passed)
             # A checkpoint may hold the signal of any wait, so the function may skip that wait. But if it has passed
@@ -180,26 +190,30 @@ class DroppedSignals:
     def _has_left_loop(self, wait: Record) -> bool:
         """Return true if the function is evidently past the loop of this wait.
 
-        Either it has reached a stored step after the wait, or it has passed a whole iteration without an added step.
-        In the second case, the new step that it begins next cannot be a new part of the loop's body.
+        Suppose that the function begins a new step after ``item-3``. The loop may have ended, or a deployment may have
+        added that step to the loop's body, so that ``item-4`` still follows. Two observations rule the latter out:
+
+        * The function has passed a whole iteration, from one wait to the next, without any added step.
+        * Since its last wait, it has reached a stored step that came after the left-out wait.
         """
         loop = self._loops[_loop_of(wait["name"])]
         # If another thread runs the loop, a step of this thread says nothing about the loop's end.
         if loop[-1].thread != threading.get_ident():
             return False
 
-        # `earlier` has the steps that earlier attempts have reached. No step was added to the loop if all steps from
-        # its first to its last passed wait are among those that came before the end of the left-out wait.
+        # `older_steps` are the stored steps that do not follow the left-out wait. No step was added to the loop if
+        # they include all steps between the first and the last passed wait.
         older_steps = {it["name"] for it in self._records.earlier if not _follows(it, wait)}
         steps_in_loop = self._path[loop[0].path_length : loop[-1].path_length]
         is_iteration_unchanged = len(loop) > 1 and older_steps.issuperset(steps_in_loop)
         return is_iteration_unchanged or self._continues_after(wait, self._path[loop[-1].path_length :])
 
     def _continues_after(self, wait: Record, reached: Container[str]) -> bool:
-        """Return true if the function has reached a stored step after this wait, up to the next wait or child.
+        """Return true if the function has skipped this wait, and has continued with the stored steps right after it.
 
-        The search skips unreached steps that only run code (the kind ``run``), and ends at any other unreached step.
-        Later steps prove nothing, because the new code may have added them in front of the wait.
+        Suppose that the wait was followed by the steps ``check`` and ``pay``, which run code (the kind ``run``), and
+        then by another wait. Reaching any of these three counts. Steps beyond the first unreached wait or child prove
+        nothing, because the new code may have added them in front of the wait.
         """
         for step in self._records.earlier:
             if _follows(step, wait):

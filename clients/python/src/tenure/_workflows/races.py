@@ -5,10 +5,9 @@ the function cancels the sleep. That is a *race*, with the *winner* ``quote`` an
 elapses in the cluster all the same. If a deployment then adds a step in front of ``quote``, the next attempt finds the
 stored outcome of ``limit`` first, and the race would get another winner. This module prevents that:
 
-1. Whenever the function receives an outcome, the sequencer (``sequencer.py``) collects the losers in a ``Reaction``. A
-   step, a sleep or a wait (an *operation*) loses if the function reacts by cancelling it. It also loses if the outcome
-   ends another asyncio task (a *branch*) of the same ``asyncio.wait`` or ``as_completed``. Such a loser may still
-   return to the function later, and the race is then called *open*.
+1. This package cannot see the race itself, only the function's *reaction* to an outcome: what it does before it
+   receives the next one. The caller (``sequencer.py``) collects the losers of each outcome in a ``Reaction``. A step, a
+   sleep or a wait (an *operation*) loses if the function reacts by cancelling it.
 2. ``Races.decide`` compares the reaction with the stored races, and notes a new race.
 3. ``Races.store`` writes the names of the losers into the winner's step. That happens before the attempt begins any
    further work, or fails the task with the winner's error.
@@ -17,9 +16,17 @@ stored outcome of ``limit`` first, and the race would get another winner. This m
 
 Two rules apply while a race is pending:
 
-* Its losers neither return nor run. If only waits are left beside them, the task pauses. But if a branch stays busy
-  outside of steps, it may still lead to the winner, so the losers without an outcome begin after a delay.
+* Its losers neither return nor run. The caller asks ``winner_over`` which steps it must hold back. If nothing that
+  could lead to the winner is left, it pauses the task with ``pause_for_loser``.
 * No other race may be decided in its place. If one is, ``decide`` returns a ``Suspended``, which pauses the task.
+
+An operation can also lose without being cancelled. Suppose that the function leaves ``limit`` running after
+``asyncio.wait`` has returned, and awaits it later. It has lost because the outcome of ``quote`` has ended another
+asyncio task (a *branch*) of the same ``asyncio.wait`` or ``as_completed``. Such a race is *open*: its loser may still
+return to the function.
+
+A function that resumes from a checkpoint skips a part of its code, and may never reach a stored race. So several checks
+are relaxed if the task has a checkpoint.
 
 A ``Record`` is a step as the cluster stores it, and ``Records.earlier`` has the steps that earlier attempts have
 reached. The cluster numbers the steps in the order of their ends: that number is ``end_order`` in a record, and
@@ -129,8 +136,8 @@ class Races:
         with self._lock:
             for winner, reaction in self.unstored.copy().items():
                 losers = reaction.losers.copy()
-                # Nothing is stored after a refusal. A later attempt would take a missing race in front of a stored race
-                # for a change of the code.
+                # After one refusal, no further race is stored. Otherwise a later attempt would decide the refused race
+                # while a stored one is pending, and would mistake that for a change of the code.
                 if not self._is_refused:
                     is_open = any(losers.values())
                     self._is_refused = not self._store.win(winner, [*losers][:LOSERS_MAX], is_open=is_open)
@@ -140,8 +147,10 @@ class Races:
         """Store the races that the ``blamed`` steps have won, before the task fails permanently. This blocks.
 
         The blamed steps are those whose errors fail the task. A replay runs them again, and must restart the timers
-        that have lost to them. Other races are left out. An error ends all open operations, even in a ``gather``, so
-        they only look like losers, and a replay that awaits them would pause.
+        that have lost to them, so it needs these races.
+
+        The other unstored races are dropped, because they may be no races at all. An error cancels all operations that
+        are still running, even in a ``gather``, so these only look like losers. A replay that awaits them would pause.
         """
         for winner in self.unstored.copy():
             # A step that waits for the first of several children (`first`) names that child in its field `winner`.
@@ -170,10 +179,12 @@ class Races:
         if loser := next(filter(self._was_received, new_losers), None):
             return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
 
+        # A reaction that repeats a stored race replaces none.
+        if reaction.race:
+            return None
         # A new race cannot be decided where an earlier attempt has decided another one.
-        if not reaction.race and (
-            race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)
-        ):
+        replaced_races = (it for it in self._pending() if self._is_replaced(it, reaction))
+        if race := next(replaced_races, None):
             earlier = f"an earlier attempt saw `{race['name']}` win against `{race['losers'][0]}`"
             return _pause(f"{wins} `{min(reaction.losers)}`, but {earlier}")
         return None
@@ -191,11 +202,13 @@ class Races:
     def _was_received(self, name: str) -> bool:
         """Return true if the function has received the outcome of this step in an earlier attempt.
 
-        Outcomes return in the order of their ends. So that is certain if the step ended no later than the winner of the
-        last stored race, unless the step has lost a race that is not repeated yet. A checkpoint may skip that race.
+        Outcomes return in the order of their ends, and the winner of each stored race has certainly returned. So a step
+        that ended no later than the last of these winners has returned, too. The exception is a loser, which was held
+        back. It is recognised by a lost race that this attempt has not repeated, even if a checkpoint may skip that
+        race.
         """
-        last = next(reversed(self._by_winner.values()), None)
-        has_ended_by_then = last is not None and 0 < self._records.orders.get(name, 0) <= last["end_order"]
+        last_race = next(reversed(self._by_winner.values()), None)
+        has_ended_by_then = last_race is not None and 0 < self._records.orders.get(name, 0) <= last_race["end_order"]
         return has_ended_by_then and all(it["name"] in self._repeated for it in self._by_loser.get(name, ()))
 
     def _is_replaced(self, race: Record, reaction: Reaction) -> bool:

@@ -6,6 +6,10 @@
 //! The work crosses two thread boundaries. `execute` spawns `run` on the supervising thread. There, `start` spawns
 //! `launch` on a thread that may block, and `ProcessGroup::work` then supervises the processes.
 //!
+//! These functions pass three values along: the task's input (`ExecPayload`), the program to start with its arguments
+//! (`LaunchCommand`), and its stdin with the receivers of its output (`Io`). The result is a `GroupEnd`: the `cause` of
+//! the end, and in `printed` the exit code and the captured output.
+//!
 //! # Invariants
 //!
 //! * One thread supervises all commands. Other threads start them, because a start may block indefinitely on a file
@@ -65,6 +69,7 @@ impl CommandRunner {
     /// Starts the thread that supervises the commands.
     pub(super) fn new(is_binary: bool, data: Option<PathBuf>) -> io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
+        // The threads for blocking work start the commands, so they must never end (see the invariants).
         builder.thread_name("tenure-start").thread_keep_alive(FOREVER).max_blocking_threads(START_THREADS_MAX);
         let owned = builder.enable_all().build()?;
         let runtime = owned.handle().clone();
@@ -129,6 +134,7 @@ impl CommandRunner {
         stop: impl Future<Output = StopRequest>,
         dropped: CancellationToken,
     ) -> Result<GroupEnd, TaskError> {
+        // The attempt's resources stay reserved until this function returns.
         let _hold = io.hold.take();
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
@@ -179,8 +185,8 @@ impl CommandRunner {
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<StartedCommand, TaskError> {
-        // Choose the working directory. `declining(true)` says that this node could run the command nevertheless, and
-        // `declining(false)` that it cannot.
+        // Choose the working directory. `declining` turns an error into a request to try another node, which uses no
+        // retry. With `true`, this node still runs the command if it gets the task again. With `false`, it cannot.
         let directories = || NodeDirectories::examine(self.data.as_deref()).on_node(self.node.get().cloned());
         let directory = self.directories.get_or_init(directories).place(exec)?;
         if directory.lacks_preferred && may_pass_on {
@@ -205,7 +211,8 @@ impl CommandRunner {
                 }
             })?;
 
-        // This decides what happens to the processes that the command leaves running when it exits.
+        // Processes that the command leaves running when it exits are killed, unless the user wants to keep them. They
+        // may then still use the command's resources, so an attempt with resources waits for them.
         let background = match (exec.keep_background, has_resources) {
             (false, _) => Background::Killed,
             (true, false) => Background::Kept,
@@ -270,6 +277,7 @@ fn failure(GroupEnd { cause, printed, .. }: GroupEnd) -> TaskError {
         // Another attempt would have the same limit.
         Cause::OutOfMemory(excess) => TaskError::fatal(excess.to_string()),
     };
+    // If stdout could not be stored, that error takes precedence.
     printed.loss.unwrap_or(error).with_output(printed.result)
 }
 

@@ -1,8 +1,9 @@
 //! The table of task logs: the output that the attempts on a node have printed, stored within the node's limits.
 //!
 //! A log is a sequence of pieces. A piece is a file, or a buffer in memory on a node without a data directory. If a
-//! limit is exceeded, a piece is removed as a whole. A log that exceeds the limit for one attempt loses its own oldest
-//! piece.
+//! limit is exceeded, a piece is removed as a whole. Suppose that an attempt prints 100 MiB, and the limit for one
+//! attempt is 64 MiB. Its log is written in pieces of 8 MiB, and loses its oldest piece whenever it exceeds the limit.
+//! A reader who asks for position 0 then gets the output from the first position that is still stored.
 //!
 //! For the limits of the node, each piece has an *owner*, which is a group of task types or a tenant. An owner's
 //! *share* is the set of its pieces, and [shares](super::shares) chooses the owner that must give up a piece. That
@@ -162,6 +163,8 @@ impl LogTable {
         if !self.pieces.get(&log).and_then(VecDeque::back).is_some_and(can_continue) {
             self.begin(log, owner, at)?;
         }
+
+        // Write to the file of the last piece, if logs are stored in files.
         let start = self.pieces.get(&log).and_then(VecDeque::back).map_or(at, |last| last.start);
         let written = match &self.directory {
             Some(directory) => write(&mut self.open, &path(directory, log, start), log, at - start, bytes),
@@ -178,6 +181,8 @@ impl LogTable {
             }
             return written;
         }
+
+        // Update the piece and the totals. Without a directory, the piece itself holds the bytes.
         if self.directory.is_none() {
             last.bytes.extend_from_slice(bytes);
         }
@@ -197,8 +202,8 @@ impl LogTable {
         let Some(data_dir) = self.directory.as_deref().and_then(Path::parent).map(Path::to_owned) else {
             return Ok(());
         };
-        // First evict by owner, then let `spare` evict logs whatever their owner. Logs that have a disk of their own
-        // (`is_elsewhere`) need no space on the disk of the data directory.
+        // There are three ways to have space: this table evicts pieces fairly by owner, `spare` deletes the files of
+        // logs whatever their owner, or the logs have a disk of their own (`is_elsewhere`) and need no space here.
         let has_space = self.free_disk_space(&data_dir, adding)
             || spare::make_room(&data_dir, adding, Worth::TaskLog)
             || Worth::TaskLog.is_elsewhere(&data_dir);
@@ -313,6 +318,7 @@ impl LogTable {
         Ok(())
     }
 
+    /// Adds a piece to the end of a log in the table. Its file, if it has one, exists already.
     fn push(&mut self, log: TaskLogId, owner: LogOwner, start: u64, len: u64, written: SystemTime) {
         let serial = self.next_serial;
         self.next_serial += 1;
@@ -327,6 +333,7 @@ impl LogTable {
         });
     }
 
+    /// Stores the end and the owner of a log in the index. The logs of single streams are not indexed.
     fn record_end_in_index(&mut self, log: TaskLogId, owner: LogOwner, end: u64) {
         if log.stream.is_none() {
             self.index.set(log.attempt, LogIndexEntry { end, owner });
@@ -354,12 +361,14 @@ impl LogTable {
         // These are the pieces of the chosen owner, oldest first.
         let pieces = &self.all.share_to_evict_from(excess).pieces;
         let ended = pieces.iter().find(|(_, log)| !(self.is_running)(log.attempt));
+        // Of equal elements, `min_by_key` returns the first, so this is the oldest piece of the largest log.
         let longest = || pieces.iter().min_by_key(|(_, log)| Reverse(self.size(**log)));
         let Some((&serial, _)) = ended.or_else(longest) else { return false };
         self.remove(serial);
         true
     }
 
+    /// Removes a piece and its file.
     fn remove(&mut self, serial: u64) {
         if let Some(path) = self.forget(serial) {
             // A file that cannot be removed is found again after a restart.

@@ -4,7 +4,8 @@
 //! were submitted with it. `related_to` finds the tasks that derive from the *named* tasks.
 //!
 //! Suppose that an operator erases a workflow because its input has personal data. Its child tasks and hooks may have
-//! copies of that data, so they must be found, too.
+//! copies of that data, so they must be found, too. They are erased with it, as its *parts*. A replay of the workflow
+//! itself is only reported to the operator, so it is listed separately, and its own parts are not searched.
 //!
 //! A task derives from its **source** if it is a child, a hook, an undo task or a replay of that task. The task history
 //! knows the sources of finished tasks. The task records in the replicated state are searched for unfinished tasks, and
@@ -139,11 +140,13 @@ impl<'a> RelatedSearch<'a> {
         in_history: &HistorySearch,
         since: Option<UnixTime>,
     ) -> Result<FoundTasks, Error> {
+        // First search the records for the unfinished tasks, and then the history for the finished ones.
         let mut unfinished = in_records.clone();
         unfinished.filter.stages = vec![TaskStage::Pending, TaskStage::Assigned];
         let mut found = self.find_records(&unfinished).await?;
         let mut page = self.client.task_history(in_history).await?;
-        // A gap that ended before `since` cannot hide a wanted task.
+        // If a gap may hide a wanted task, search the records of the finished tasks, too. A gap that ended before
+        // `since` cannot hide one.
         page.gaps.retain(|gap| gap.until.is_none() || gap.until >= since);
         if !page.gaps.is_empty() {
             found.extend(self.find_records(in_records).await?);
@@ -170,6 +173,7 @@ impl<'a> RelatedSearch<'a> {
             tasks.extend(page.tasks.iter().map(|task| task.id));
             after = page.next;
         }
+        // Read the options of these tasks, which name their sources.
         let mut found = FoundTasks::new();
         for task in details::all(self.client, &tasks, TaskPart::Brief).await?.into_iter().flatten() {
             let replay_of = task.definition.options.replay_of;

@@ -4,6 +4,14 @@
 //! * `Suspension` is the outcome of an attempt that cannot continue yet. The task then *waits* for a step to end, or is
 //!   *paused* by an obstacle (`StepPause`), or restarts.
 //! * `Remedy` is an operator's way to end a pause.
+//!
+//! Suppose that a workflow charges a card, and then waits for an approval. Its worker sends `Undo` to record the
+//! refund, runs the charge, and sends `Store` with its value. It then sends `AwaitSignal`, and ends the attempt with
+//! `Suspension::Wait`. A client later sends `Signal`, which ends the wait, so that the next attempt can begin.
+//!
+//! Each action travels together with a task id and the name of a step. The actions with a `fence` come from the worker
+//! of an attempt, and the others from any client. The constants in the `size` methods are generous allowances for the
+//! fields of fixed size.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,8 +101,9 @@ pub enum StepAction {
         /// The time for which the code has run.
         took: Duration,
     },
-    /// Records that the step is to blame if the attempt fails: its code is about to run, or the handler has returned
-    /// its stored error. A replay runs it again, and keeps the outcomes before it. A new outcome ends the blame.
+    /// Records that the step is to blame if the attempt fails. A worker sends this when the step's code is about to
+    /// run, or when the handler has returned the step's stored error. A replay runs the blamed step again, and keeps
+    /// the outcomes before it. A new outcome ends the blame.
     Blame {
         /// The fencing token of the attempt.
         fence: Fence,
@@ -195,7 +204,8 @@ pub enum Suspension {
     Pause(StepPause),
     /// Like [`Self::Wait`], for whichever of these steps ends first.
     Any(Vec<String>),
-    /// A pause that waits for a [`Remedy`], because each further attempt would repeat a side effect.
+    /// A pause that waits for a [`Remedy`], because each further attempt would repeat a side effect. The task is then
+    /// called halted. This is unrelated to the held tasks after a restore.
     Hold(StepPause),
     /// The task begins anew, without its steps.
     Restart(Box<Restart>),
@@ -262,6 +272,7 @@ impl StepAction {
             Self::Withdraw { .. } | Self::Win { .. } => Version::V11,
             _ => Version::V8,
         };
+        // A task in the action may have an option that needs a later version.
         self.tasks().iter().map(|task| task.options.fields_since()).fold(own, Ord::max)
     }
 
