@@ -12,6 +12,9 @@
 //! 150, for example because the node received a snapshot instead of those log entries. The type `Segment` is only the
 //! *head* of a file: a summary with the range from `after` to `last`. A file is named after the number in `after`.
 //!
+//! Every head has a `cause`, which explains the gap before its segment. A segment without such a gap has the cause
+//! `Removed` in advance, because a gap can appear there only if the previous file is removed.
+//!
 //! Read the usual path first: `add` appends a task to the open segment, `flush` writes it, and `rotate` closes a full
 //! segment. `skip` leaves a gap. `insert` fills a gap with another node's records, and `repair` rewrites a file without
 //! its damaged records and without the tasks that were erased. Both store an `Excerpt`, which is a range of records
@@ -48,10 +51,11 @@ pub(super) struct Series {
     /// The last task that this process has removed because of the limits of age or size. No gap before it is filled.
     pub(super) floor: Mark,
     /// The head of the open segment as it is in its file, or `None` if there is no file yet.
-    stored: Option<Segment>,
+    open_on_disk: Option<Segment>,
     /// The records of the open segment that are not in its file yet.
     unwritten: Vec<u8>,
     directory: ClassDirectory,
+    /// The cluster that new segments name. After a recovery, the open segment may still name the old one.
     cluster: ClusterId,
 }
 
@@ -68,13 +72,14 @@ impl Series {
     pub(super) fn open(directory: &Path, class: HistoryClass, now: ClusterTime) -> io::Result<Self> {
         let directory = ClassDirectory::new(directory, class);
         let mut closed = VecDeque::from(directory.read_heads(now)?);
-        let stored = match closed.pop_back() {
+        // The newest file continues as the open segment.
+        let open_on_disk = match closed.pop_back() {
             Some(last) => Some(last.repaired(&last.read_records(&directory.path(&last))?)),
             None => None,
         };
-        let open = stored.unwrap_or(Segment::new(ClusterId::NONE, Mark::default(), GapCause::Earlier, now));
+        let open = open_on_disk.unwrap_or(Segment::new(ClusterId::NONE, Mark::default(), GapCause::Earlier, now));
         let (floor, unwritten) = Default::default();
-        Ok(Self { class, closed, open, floor, stored, unwritten, directory, cluster: open.cluster })
+        Ok(Self { class, closed, open, floor, open_on_disk, unwritten, directory, cluster: open.cluster })
     }
 
     /// Makes this the series of the replica's cluster, and removes the files of a foreign one.
@@ -87,7 +92,7 @@ impl Series {
         // would use the same numbers for other tasks, so the files are removed.
         if self.open.cluster != cluster && self.open.last.serial >= mark.serial {
             self.segments().try_for_each(|segment| self.directory.remove(segment))?;
-            (self.closed, self.floor, self.stored, self.unwritten) = Default::default();
+            (self.closed, self.floor, self.open_on_disk, self.unwritten) = Default::default();
             self.open = Segment::new(cluster, Mark::default(), GapCause::Earlier, time);
         }
         self.cluster = cluster;
@@ -126,25 +131,25 @@ impl Series {
 
     /// Closes the open segment, which must have records.
     pub(super) fn rotate(&mut self, now: ClusterTime) {
-        // A gap appears at this place only if the closed file is removed.
+        // This leaves no gap, so the cause is the one for a later removal.
         self.begin_segment(self.open.last, GapCause::Removed, now);
     }
 
     /// Writes the open segment, if it has changed.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        if self.stored == Some(self.open) || self.open.last.serial == 0 {
+        if self.open_on_disk == Some(self.open) || self.open.last.serial == 0 {
             return Ok(());
         }
         // The file was evicted or removed. A new file gets only the unwritten records, after a gap.
-        if let Some(lost) = self.stored.take_if(|stored| self.directory.lacks(stored)) {
+        if let Some(lost) = self.open_on_disk.take_if(|stored| self.directory.lacks(stored)) {
             (self.open.after, self.open.cause) = (lost.last, GapCause::Removed);
             self.open.len -= lost.len;
         }
-        match self.stored {
+        match self.open_on_disk {
             Some(_) => self.directory.append(&self.open, &self.unwritten)?,
             None => self.directory.create(&self.open, &self.unwritten)?,
         }
-        self.stored = Some(self.open);
+        self.open_on_disk = Some(self.open);
         self.unwritten.clear();
         Ok(())
     }
@@ -163,19 +168,20 @@ impl Series {
             self.closed.pop_front();
         }
         // The open segment is checked only if it has nothing to write. Otherwise `flush` notices that its file is gone.
-        if self.stored == Some(self.open) && self.directory.lacks(&self.open) {
+        if self.open_on_disk == Some(self.open) && self.directory.lacks(&self.open) {
             self.forget(self.open);
         }
     }
 
     /// Stores an excerpt that lies within a gap.
     pub(super) fn insert(&mut self, gap: Gap, mut excerpt: Excerpt) -> io::Result<()> {
-        // `cause` explains the gap before the new segment. If an empty segment begins at the same mark, it has the same
-        // file name, so the new segment replaces it and inherits its cause. If no gap remains before the new segment,
-        // `Removed` is stored, since only a removal can create one there.
+        // Choose the cause for the gap before the new segment.
         let cause = match self.starting_after(excerpt.head.after.serial) {
+            // An empty segment begins at the same mark, and so has the same file name. The new one replaces it.
             Some(replaced) => replaced.cause,
+            // The first part of the gap remains.
             None if excerpt.head.after.serial > gap.after.serial => gap.cause,
+            // No gap remains before the new segment.
             None => GapCause::Removed,
         };
         let head = Segment { cluster: self.cluster, cause, ..excerpt.head };
@@ -203,6 +209,8 @@ impl Series {
                 tracing::warn!("{} is damaged; the task history keeps its intact records", path.display());
             }
         }
+
+        // Divide the segment into the ranges that are intact, without the erased tasks. Each becomes a file.
         let mut excerpts = Excerpt::salvage(segment, &records, erased);
         // Damage at the end leaves an excerpt with an empty range. If the next segment begins at the same mark, both
         // would have the same file name. The excerpt is then dropped, and the next segment records the damage.
@@ -214,7 +222,7 @@ impl Series {
         self.directory.publish(&excerpts)?;
         // If the open segment was repaired, its last excerpt becomes the open segment. All others are closed.
         if let Some(last) = excerpts.pop_if(|_| segment == self.open) {
-            (self.open, self.stored, self.unwritten) = (last.head, Some(last.head), Vec::new());
+            (self.open, self.open_on_disk, self.unwritten) = (last.head, Some(last.head), Vec::new());
         }
         excerpts.iter().for_each(|excerpt| self.put_closed_segment(excerpt.head));
         Ok(())
@@ -235,6 +243,7 @@ impl Series {
         }
         let Some(next) = self.closed.iter_mut().find(|next| next.after.serial == last.serial) else { return Ok(()) };
         next.cause = cause;
+        // Appending no records rewrites only the head.
         if self.directory.lacks(next) { Ok(()) } else { self.directory.append(next, &[]) }
     }
 
@@ -273,7 +282,7 @@ impl Series {
         if *segment != self.open {
             return segment.read_records(&path);
         }
-        let mut records = self.stored.map_or(Ok(Vec::new()), |stored| stored.read_records(&path))?;
+        let mut records = self.open_on_disk.map_or(Ok(Vec::new()), |stored| stored.read_records(&path))?;
         // A truncated file is padded with zeros, which count as damage. Otherwise the unwritten records could follow
         // the cut directly, and hide the loss.
         records.resize(segment.len as usize - self.unwritten.len(), 0);
@@ -291,7 +300,7 @@ impl Series {
         self.open = self.open.closed_at(now);
         // If the error lasts, the next flush reports it.
         let cause = if self.flush().is_ok() { cause } else { GapCause::Disk };
-        self.closed.extend(self.stored.take());
+        self.closed.extend(self.open_on_disk.take());
         self.unwritten = Vec::new();
         self.open = Segment::new(self.cluster, after, cause, now);
     }
@@ -310,7 +319,7 @@ impl Series {
         if segment == self.open {
             let (_, last_added_at) = segment.times;
             self.open = Segment::new(segment.cluster, segment.last, GapCause::Removed, last_added_at);
-            (self.stored, self.unwritten) = (None, Vec::new());
+            (self.open_on_disk, self.unwritten) = (None, Vec::new());
         }
     }
 }

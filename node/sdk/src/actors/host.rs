@@ -13,12 +13,26 @@
 //! 4. `drive` runs the state machine `ActorHost`, and carries out its *orders*: fetch messages from the mailboxes, run
 //!    a batch of them, report the turns to the cluster. An `ActorRunner` calls the application's code.
 //!
-//! For a graceful shutdown, the node calls two methods of `ActorHosts`. In `quiesce`, the actors finish the work that
-//! they have, and the singletons stop. In `drain`, the node gives up its shards.
+//! Steps 3 and 4 return the reason for their end as an `Error`. After a drain, that is `Error::NotFound`, which is no
+//! failure here: it says that the session is not in the set of hosts any more.
 //!
-//! These two methods talk to each hosting task through a `HostLifecycle` (`signals`). Its cancellation tokens serve as
-//! one-time signals, and cancel nothing: `joined.cancel()` announces that the node has joined, and `joined.cancelled()`
-//! waits for that announcement.
+//! # Shutting down
+//!
+//! The node calls two methods of `ActorHosts`. In `quiesce`, the actors finish the work that they have, and the
+//! singletons stop. In `drain`, the node gives up its shards. Both talk to each hosting task through a `HostLifecycle`
+//! (`signals`). Its cancellation tokens serve as one-time signals, and cancel nothing: `joined.cancel()` announces that
+//! the node has joined, and `joined.cancelled()` waits for that announcement. The usual order is:
+//!
+//! | signal | sender | meaning |
+//! |---|---|---|
+//! | `joined` | the hosting task | it has joined the set of hosts, or was refused |
+//! | `quiescing` | the node | sharded actors must finish their work |
+//! | `leaving` | the node | the hosting task must hand its shards over |
+//! | `left` | the hosting task | the cluster has moved all its shards, although turns may still be running |
+//! | `ended` | the hosting task | it has returned |
+//!
+//! Several `watch` channels are used only to wait for a group: each member of the group holds a receiver, and the
+//! sender's `closed()` resolves when the last of them has been dropped.
 //!
 //! # Invariants
 //!
@@ -226,11 +240,14 @@ impl ActorHosts {
     ///
     /// The durable actors leave last, after at most half of `time`, because a `post_stop` may save its state in one.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
+        // Singletons and sharded actors begin to leave immediately.
         let non_durable = Vec::from_iter(self.kinds.iter().filter(|kind| !kind.is_durable));
         non_durable.iter().for_each(|kind| kind.leaving.cancel());
         let non_durable_ended = future::join_all(non_durable.iter().map(|kind| kind.ended.cancelled()));
         let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
-        let leave = async {
+
+        // The durable actors follow.
+        let leave_with_durable = async {
             let _ = tokio::time::timeout(time / 2, non_durable_ended).await;
             self.kinds.iter().for_each(|kind| kind.leaving.cancel());
             // This wait may go beyond `time`, so that the cluster does not take the exit for a crash.
@@ -246,7 +263,7 @@ impl ActorHosts {
             // All hosting tasks have ended.
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
             // The time is up, and the node has left the sets of hosts or has given up on that.
-            _ = future::join(tokio::time::sleep(time), leave) => {}
+            _ = future::join(tokio::time::sleep(time), leave_with_durable) => {}
             // This branch never completes. It only tells the hosting tasks that the quorum is lost.
             () = on_lost_quorum => {}
         }
@@ -323,15 +340,18 @@ impl Hosted {
     /// Hosts the kind until the node leaves, with one session after the other.
     async fn host_until_leaving(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
         let HostLifecycle { joined, quota_refusal, leaving, left, ended, .. } = &*signals;
+        // Each guard sends its signal when it is dropped, that is, when this function returns. Singletons and sharded
+        // actors have no turns to hand over, so their guard for `left` is dropped immediately.
         let _ended = ended.clone().drop_guard();
-        // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
-        // is dropped immediately.
         let _left = is_durable_kind(&self.kind).then_some(left.clone().drop_guard());
         // `endings` has the Tokio tasks that close the sessions of this loop once no actor uses them.
         let (mut pause, mut endings) = (BACKOFF.first, JoinSet::new());
         let mut has_hosted = false;
         loop {
+            // Forget the finished ones among these tasks.
             while endings.try_join_next().is_some() {}
+
+            // Join with a new session, and host the actors until it ends.
             let began = Instant::now();
             let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals, &mut endings)).await {
                 Some(Ok((host_session, inputs))) => {
@@ -341,8 +361,10 @@ impl Hosted {
                     self.serve(host_session, inputs).await
                 }
                 Some(Err(why)) => why,
+                // The node is leaving.
                 None => return,
             };
+
             // A refusal for lack of quota makes the node report that it is not ready (`Joining::obstacle`), but only if
             // it has never hosted the kind. All nodes must join again after an outage, so a full cluster could
             // otherwise take all of them out of their load balancer.
@@ -355,6 +377,8 @@ impl Hosted {
             if why != Error::NotFound && !leaving.is_cancelled() {
                 tracing::warn!(%why, "this node does not host {} at the moment", self.kind);
             }
+
+            // Wait before the next session. The pause grows as long as the sessions are short.
             pause = if began.elapsed() > BACKOFF.longest { BACKOFF.first } else { BACKOFF.after(pause) };
             leaving.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
@@ -374,6 +398,7 @@ impl Hosted {
         }
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
         let session = if self.fast_release { opening.fast_release() } else { opening }.await?;
+        // Each clone of `host_session` has a receiver, so the session ends only when no actor can use it any more.
         let (users, in_use) = watch::channel(());
         endings.spawn(end_when_unused(session.clone(), users));
         let (sender, inputs) = mpsc::unbounded_channel();
@@ -422,6 +447,7 @@ impl Hosted {
             Err(Error::SessionExpired { maybe_applied: false })
         });
 
+        // Host the actors. An error of one of the two futures above ends this, too.
         let why = match &self.driver {
             SessionDriver::Log(runner) => {
                 let host = ActorHost::new(self.kind.clone(), host_session.session.id(), self.version);
@@ -530,6 +556,8 @@ impl HostSession {
             if host.has_ended() {
                 return Error::NotFound;
             }
+
+            // Carry out its orders, and wait for their results, which are the next inputs.
             host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut futures));
             tokio::select! {
                 biased;

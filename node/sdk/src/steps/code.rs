@@ -158,7 +158,8 @@ impl TaskCx {
     ///
     /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn patched(&self, name: impl Into<String>) -> BoxFuture<'_, Result<bool, TaskError>> {
-        // `is_behind` means that an earlier attempt has reached a step that this one has not, so it came past here.
+        // `is_behind` means that an earlier attempt has reached a step that this one has not. That attempt must have
+        // passed this point with the old code.
         Step { is_patch: true, ..self.step(name, |_| async { Ok(!self.journal().is_behind()) }) }.into_future()
     }
 
@@ -246,17 +247,20 @@ impl<T> Step<'_, T> {
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
     async fn outcome(self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
-        // Both calls reserve the step's name and return its stored record, if any. `patched` skips a check that may
-        // pause the task, because it is the remedy for that pause.
+        // Both calls reserve the step's name and return its stored record, if any. `claim_record` also pauses the task
+        // if changed code is about to skip a wait that has received a signal. `patched` is the remedy for that pause,
+        // so it skips this check.
         let claimed = if self.is_patch { active.claim_unchecked().await } else { active.claim_record().await };
-        let known = match claimed {
+        let stored = match claimed {
             // An earlier try has failed, and the delay before the next one has not passed yet.
             Some(record) if record.is_resting => Some(active.park(StepPhase::Parked).await),
-            known => known,
+            stored => stored,
         };
-        let record = match known {
+
+        // Run the code, unless the step has an outcome.
+        let record = match stored {
             Some(record) if is_finished(&record) => record,
-            open => self.try_once(active, open.map(|record| record.tries)).await,
+            unfinished => self.try_once(active, unfinished.map(|record| record.tries)).await,
         };
         // The step's writes are newer than effects on the same keys that the handler has added before it, so those are
         // dropped.
@@ -266,6 +270,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         match active.wait_for_outcome(record).await.outcome {
             Some(StepOutcome::Value(value)) => match decode::<T>(&value) {
                 Ok(decoded) => {
+                    // A value such as a `HashSet` iterates in another order in each attempt, which gets a warning.
                     order::warn_if_reordered(active, || order::is_reordered(&decoded, &value));
                     Ok(decoded)
                 }
@@ -406,7 +411,8 @@ async fn handle_failed_try(
         return active.halt(revoked()).await;
     }
     // The code has exceeded a limit or broken a rule of Tenure. That pauses the task, instead of becoming the step's
-    // outcome.
+    // outcome. The cause `Outcome` makes the pause last until a client resumes the task, because each automatic attempt
+    // would run the code again.
     if error.fault() == ErrorCause::Rule && is_in_workflow(active.cx) {
         return active.halt(error.caused_by(ErrorCause::Outcome).at(&active.name)).await;
     }

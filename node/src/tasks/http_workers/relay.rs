@@ -9,12 +9,15 @@
 //! 2. The program polls for work, and fetches the attempt from the table.
 //! 3. The program reports the result. That request sends it through the channel `reply`, and `Relay::run` returns it.
 //!
-//! Meanwhile, `watch_fetch_and_stop` handles two complications. If the program does not fetch the attempt in time, the
-//! attempt may be *handed back* to the master, so that it can run elsewhere. If the attempt is stopped, the program
-//! learns that only from the response to a heartbeat, the request with which it renews its lease.
+//! Three things can disturb this sequence. `watch_fetch_and_stop` handles the first two:
 //!
-//! A program can also move here from another node while it runs an attempt. That attempt is *brought*, and needs no
-//! fetching.
+//! * **The program does not fetch the attempt in time.** The attempt may then be *handed back* to the master, so that
+//!   it can run elsewhere.
+//! * **The attempt is stopped**, for example because its task is cancelled. The node cannot call the program, which
+//!   learns of the stop only from the response to its next *heartbeat*, the request with which it renews its lease.
+//!   Until the program has ended the attempt, its heartbeats list it as `stopping`.
+//! * **The program moves here from another node** while it runs an attempt. That attempt is *brought*, and needs no
+//!   fetching.
 //!
 //! An external worker normally has its own session, and is the `owner` of the attempts that are granted to it. In
 //! cluster version 3 it has none, and is called a *share* of this node: attempts are granted to the node, and any share
@@ -161,9 +164,9 @@ impl HttpWorkers {
         let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
         let Some(id) = table.at(owner).map(|(id, _)| id.clone()) else { return };
         // A worker's `intake` tracks its polls, and decides whether an overdue attempt goes back.
-        let is_ready =
+        let could_take_it =
             |other: &HttpWorkerRecord| other.intake.is_polling() && other.kinds.contains(&relayed.attempt.kind);
-        let is_another_polling = table.workers.values().any(is_ready);
+        let is_another_polling = table.workers.values().any(could_take_it);
         let worker = table.workers.get_mut(&id).expect("it was found above");
         if worker.intake.on_overdue(is_another_polling) {
             // Withdraw the worker's slots, so that it gets no further grants, and hand the attempt back.
@@ -176,7 +179,8 @@ impl HttpWorkers {
 impl RawHandler for Relay {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
-            // Asks for the longer grace period after a stop, as a command does.
+            // After a stop, the program needs time to end the attempt. So ask for the longer grace period that commands
+            // get, too.
             cx.need_time();
             let is_brought = self.owner.is_some_and(|owner| self.workers.is_brought(owner, cx.fence()));
             // The program needs the facts about earlier attempts only to start this one. A brought attempt already
@@ -236,7 +240,8 @@ impl Relay {
         }
         cx.cancelled().await;
 
-        // A worker without heartbeats cannot be told of the stop, so there is no lease to wait for.
+        // The attempt is stopped. Look up the length of the worker's lease. It is `None` for a worker without
+        // heartbeats, which cannot be told of the stop, so that there is nothing to wait for.
         let lease = {
             // No new poll takes a stopped attempt, but a poll may be taking it at this moment. Taking the lock waits
             // for that poll, so `began` is final afterwards.
@@ -250,6 +255,7 @@ impl Relay {
         // Each heartbeat that lists the attempt as `stopping` begins this wait again.
         while tokio::time::timeout(lease.unwrap_or_default(), self.timing.still_runs.notified()).await.is_ok() {}
         self.timing.is_told.cancel();
+        // Keep the handler alive, so that the program can still report a result.
         std::future::pending().await
     }
 }

@@ -4,6 +4,9 @@
 //! freed them. A small task may still start there if it leaves enough for the large one, or if its time limit ends
 //! before the large task could start anyway. This is known as backfilling. The module `resources` defines the earmarks.
 //!
+//! For example, a worker has 8 CPUs, and an attempt uses 4 of them until 10:00 at the latest. A task that needs all 8
+//! earmarks the free 4. A task that needs 2 CPUs may then start only if its time limit ends by 10:00.
+//!
 //! In each *placement*, a pass that assigns waiting tasks to workers, the master describes a worker with a `Spare`.
 //! `check` decides whether a task may start at that worker, and `end` explains what a refused task waits for. `book`
 //! and `earmark` record the grants and the new earmarks of the pass, so that the following tasks respect them.
@@ -51,7 +54,9 @@ impl<'a> Spare<'a> {
         let starts = self.in_the_way(task.class.requirements, runs_until).filter_map(|earmark| earmark.latest_start);
         let next_start = starts.min().filter(|&time| time > cluster.now);
 
-        let owners = self.binding(task.class.requirements).map(|earmark| cluster.workers.earmarks().task_of(earmark));
+        let owners = self
+            .earmarks_to_respect(task.class.requirements)
+            .map(|earmark| cluster.workers.earmarks().task_of(earmark));
         let blockers =
             owners.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.requirements.kind.clone()));
         WaitEnd::after(blockers).or_at(next_start)
@@ -64,7 +69,8 @@ impl<'a> Spare<'a> {
     }
 
     /// Returns true if the waiting task `id` competes for a resource with another task, whose requirements are `next`:
-    /// the worker's `free` amount is not enough for both.
+    /// the worker's `free` amount is not enough for both. The master asks this before it lets that other task pass the
+    /// waiting one, to decide whether the waiting task needs an earmark.
     ///
     /// A resource that an older task has earmarked does not count, because `id` could not earmark it anyway (M9 in
     /// `docs/internals/rules.md`).
@@ -76,14 +82,15 @@ impl<'a> Spare<'a> {
     ) -> bool {
         // The free resources without the amounts that earmarks have reserved (`kept`).
         let mut unreserved = free.clone();
-        self.binding(next).for_each(|earmark| unreserved -= &earmark.kept);
+        self.earmarks_to_respect(next).for_each(|earmark| unreserved -= &earmark.kept);
 
         // An earmark reserves devices first, then memory, then CPUs, each only when the earlier ones are free.
         // `collected_from` returns the amounts that the waiting task would reserve at this stage.
         collected_from(&unreserved, &requirements.resources).iter().any(|(name, amount)| {
             let is_too_little_for_both = unreserved.get(name).saturating_sub(amount) < next.resources.get(name);
-            // Each earmark must belong to a younger task, which has a greater id, or reserve none of this resource.
-            is_too_little_for_both && self.binding(next).all(|earmark| id < earmark.task || earmark.kept.get(name) == 0)
+            // An older task has a lower id.
+            let leaves_it_to_task = |earmark: &Earmark| id < earmark.task || earmark.kept.get(name) == 0;
+            is_too_little_for_both && self.earmarks_to_respect(next).all(leaves_it_to_task)
         })
     }
 
@@ -112,12 +119,12 @@ impl<'a> Spare<'a> {
     }
 
     /// Returns the earmarks that such a task must respect. Some earmarks do not apply to child tasks.
-    fn binding(&self, requirements: &Requirements) -> impl Iterator<Item = &Earmark> {
+    fn earmarks_to_respect(&self, requirements: &Requirements) -> impl Iterator<Item = &Earmark> {
         self.earmarks.iter().filter(move |earmark| earmark.binds(requirements.depth))
     }
 
     /// Returns the earmarks that such a task could delay, if it runs until `end`.
     fn in_the_way(&self, requirements: &Requirements, end: Option<ClusterTime>) -> impl Iterator<Item = &Earmark> {
-        self.binding(requirements).filter(move |earmark| !earmark.lets_pass((end, &requirements.resources)))
+        self.earmarks_to_respect(requirements).filter(move |earmark| !earmark.lets_pass((end, &requirements.resources)))
     }
 }

@@ -7,18 +7,25 @@ the order in which they end, and the sequencer passes the outcomes to the functi
 The basic rule
 --------------
 
-An *operation* is one call of a step, a sleep or another wait. It is *open* from its call until it returns or raises.
-Its *end number* is the position of its step in the order of the ends. An operation stops for the sequencer at two
-points: at a *gate* before it begins work that has no stored outcome, and for its *turn* before it returns an outcome.
-``Operations.release`` lets it continue from either.
+An *operation* is one call of a step, a sleep or another wait. It is *open* from its call until it returns or raises. It
+stops for the sequencer at two points, and ``Operations.release`` lets it continue from either:
 
-``_run`` waits until none of the function's code is ready to run (``_until_rest``), and then takes one action
-(``_take_action``). Read these three methods first. There are two main actions:
+* It waits at a *gate* (``is_at_gate``) before it begins work that has no stored outcome.
+* It waits for its *turn* (``awaits_turn``) before it returns an outcome.
 
-* Give the turn to the open operation with the lowest end number, here ``south``. The function then *reacts* to that
-  outcome until it is at rest again, for example by cancelling ``north``, which makes ``north`` a loser of the race.
-* If no open operation has an outcome, open the gates. New work comes last so that the loser of a race is cancelled
-  before it can run in a later attempt.
+The *end number* of a step is its position in the order of the ends, and ``records.orders`` has it by the step's name.
+An operation takes its turn by the end number of the step that ``ordered_by`` names, which is normally its own.
+
+In the example, the second attempt proceeds like this:
+
+1. The function calls both steps, and is then *at rest*: none of its code is ready to run (``_until_rest``).
+2. ``_take_action`` gives the turn to the operation with the lowest end number, which is ``south``.
+3. The function *reacts* to that outcome until it is at rest again. Here it cancels ``north``, which thereby becomes a
+   *loser* of the race, and calls a new step, which stops at its gate.
+4. No open operation has an outcome any more, so ``_take_action`` opens the gates. New work comes last, so that a loser
+   without an outcome is cancelled before it can run again.
+
+Read ``_run``, ``_until_rest`` and ``_take_action`` first. Most other methods serve the cases below.
 
 Special cases
 -------------
@@ -80,11 +87,13 @@ class Sequencer:
         self._delays: dict[Operation | str | int, float] = {}
         #: True while the function reacts to an outcome. Each attempt repeats a cancellation that happens meanwhile.
         self.is_reacting = False
-        #: The reaction to the last outcome with a number.
+        #: The record of that reaction: the step that has won, its branch, and the losers so far. It is ``None`` if the
+        #: last outcome has no end number.
         self._reaction: Reaction | None = None
         #: The value of the counter ``Operations.changes`` during an idle period, and the time at which that period
         #: began. The counter grows whenever an operation changes its state, which ends the period.
-        self._idle_since = -1, 0.0
+        self._idle_changes = -1
+        self._idle_since = 0.0
 
     def add(self, operation: Operation) -> None:
         self._open.add(operation)
@@ -106,11 +115,12 @@ class Sequencer:
         # `began` is a value of the counter `Operations.changes`, so a greater value means later.
         if reaction is None or operation.began > reaction.began:
             return
-        # `ordered_by` names the step whose outcome the operation returns. It is None if it returns a handle.
+        # An operation cannot lose if it only returns a handle, or if the function has already received its outcome.
         is_outcome_outstanding = operation.ordered_by and name not in self._races.received
         if is_outcome_outstanding:
-            # An operation that is not `is_new` awaits the handle of an earlier step, which the function may await
-            # again. Any other loser may return only if it has never been noted as cancelled.
+            # Record whether the function may still get the loser's outcome later. That is always so if the operation
+            # only awaits a step that was started earlier (`is_new` is false), because the function can await the handle
+            # again. Otherwise one cancellation is final, even if a later call has `continues`.
             may_still_return = not operation.is_new or (continues and reaction.losers.get(name, True))
             reaction.losers[name] = may_still_return
 
@@ -118,15 +128,18 @@ class Sequencer:
         """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
         if (reaction := self._reaction) is None or self._operations.state.ending.error is not None:
             return
-        # The rivals are the other branches of the winner's `wait` or `as_completed`. They lose when its branch ends.
+        # There are two ways to lose. In `asyncio.wait` or `as_completed`, the operations of the other branches (the
+        # `rivals`) lose when the winner's branch ends, although they keep running.
         if reaction.rivals and reaction.task and reaction.task.done():
             for rival in reaction.rivals:
                 self.note_loser(rival, continues=True)
             reaction.rivals = []
+        # And any operation loses if the function cancels it in its reaction.
         if self.is_reacting:
             for operation in self._open:
                 if operation.is_cancel_requested:
                     self.note_loser(operation)
+        # `decide` compares the losers with the stored race, and returns a pause if they contradict it.
         if (pause := self._races.decide(reaction)) and may_pause:
             self._operations.abort(pause)
 
@@ -145,11 +158,12 @@ class Sequencer:
                 for operation in self._open:
                     operation.look_for_cancellation()
             activity = activity_of(self._operations.attempt, iteration)
-            # A cancellation that follows a timeout is no reaction to an outcome. The code of a step may stay ready for
-            # long, so it is waited for only during the first iterations.
+            # `activity` says which code is ready to run: none, only the code of steps, the function, or a timeout.
             if activity is Activity.TIMEOUT:
+                # A cancellation that follows a timeout is no reaction to an outcome.
                 self.is_reacting = False
             elif activity is Activity.NONE or (activity is Activity.STEP and iteration >= TURNS):
+                # The code of a step may stay ready for long, so it is waited for only during `TURNS` iterations.
                 break
             await asyncio.sleep(0)
 
@@ -173,6 +187,7 @@ class Sequencer:
     async def _take_action(self) -> None:
         """Take one action while the function is at rest: give a turn, open the gates, or wait for something."""
         if self._operations.state.ending.error is not None:
+            # The attempt is ending, so all operations continue and raise that exception.
             self._operations.release(*self._open)
             await self._until_change()
             return
@@ -184,17 +199,20 @@ class Sequencer:
             return
 
         operation = min(candidates, key=self._rank)
-        end_number = self._rank(operation)[0]
+        end_number = self._end_number(operation)
         no_outcome_is_known = end_number == inf
         gated = [it for it in candidates if it.is_at_gate] if no_outcome_is_known else []
         if no_outcome_is_known and not gated:
-            # There is nothing to release. `_candidates` returns `_open` itself unless it has narrowed the choice.
-            await (self._idle() if candidates is self._open else self._await_added_steps())
+            # All candidates are working or waiting for the cluster, so there is nothing to release.
+            are_all_candidates = candidates is self._open
+            await (self._idle() if are_all_candidates else self._await_added_steps())
         elif self._must_wait_for_cancellation() or self._must_wait_for_earlier_step(end_number):
+            # Something else must happen first, and gets a limited time for it.
             await self._until_change(CHECK_INTERVAL)
         elif gated:
             await self._open_gates(gated)
         elif self._may_overtake_unknown_outcome(end_number):
+            # For example, the next outcome has the number 3, and the attempt does not know which step has number 2.
             await self._read_missing_end_numbers()
         else:
             await self._give_turn(operation)
@@ -202,7 +220,7 @@ class Sequencer:
     def _may_overtake_unknown_outcome(self, end_number: float) -> bool:
         """Return true if an open operation without a known outcome may have ended before this end number."""
         # The attempt knows the steps of all end numbers up to `complete_through`.
-        return self._records.complete_through < end_number and any(self._rank(it)[0] == inf for it in self._open)
+        return self._records.complete_through < end_number and any(self._end_number(it) == inf for it in self._open)
 
     def _held_losers(self) -> set[Operation]:
         """Return the losers of stored races that would otherwise return or run before they have lost again."""
@@ -212,17 +230,20 @@ class Sequencer:
         return set() if self._operations.is_closed else {it for it in ready if self._races.winner_over(it.name)}
 
     def _candidates(self, held: set[Operation]) -> Collection[Operation]:
-        """Return the open operations that may continue next, which the ``held`` ones may not."""
+        """Return the open operations that may continue next, which the ``held`` ones may not.
+
+        The result is the set ``_open`` itself unless a special case narrows the choice.
+        """
         candidates: Collection[Operation] = self._open
         if held:
             # Sleeps and waits for signals that have no outcome are left out, too. They may take a year and may belong
             # to another branch, so they are no reason to keep waiting for the winners of the held operations.
             others = self._open - held
-            candidates = [it for it in others if self._rank(it)[0] < inf or it.kind not in ("sleep", "signal")]
+            candidates = [it for it in others if self._end_number(it) < inf or it.kind not in ("sleep", "signal")]
 
-        # The next outcome may overtake a stored step that ended earlier, but that this attempt has not reached
-        # (`skipped`). Operations that a deployment has added since may lead to that step, so only they may continue.
-        # One of them may in turn overtake a stored step, hence the loop.
+        # Suppose that the stored order is `south`, `north`, and a deployment has added `new` in front of `south`. The
+        # open operations are then `new` and `north`, and `north` would overtake `south` (`skipped`). So only the added
+        # operations may continue. One of them may in turn overtake a stored step, hence the loop.
         while candidates and (first := min(candidates, key=self._rank)).ordered_by in self._records.orders:
             skipped = self._operations.deployments.skipped_by(first.ordered_by)
             if not (added := skipped and self._operations.deployments.added_since(skipped, candidates)):
@@ -294,8 +315,8 @@ class Sequencer:
         if len(self._open) == 1 and next(iter(self._open)).task == function_task:
             await self._until_change()  # A timeout can only cancel that operation, which has its own check.
             return
-        if self._idle_since[0] != self._operations.changes:
-            self._idle_since = self._operations.changes, now()
+        if self._idle_changes != self._operations.changes:
+            self._idle_changes, self._idle_since = self._operations.changes, now()
 
         # Schedule a check just before each pending timeout of the function expires.
         loop = asyncio.get_running_loop()
@@ -305,7 +326,7 @@ class Sequencer:
         ]
         try:
             # A busy branch may set a timeout later. Each search covers the whole loop, so the intervals double.
-            await self._until_change(max(now() - self._idle_since[1], CHECK_INTERVAL))
+            await self._until_change(max(now() - self._idle_since, CHECK_INTERVAL))
         finally:
             for check in checks:
                 check.cancel()
@@ -321,6 +342,10 @@ class Sequencer:
         if not self._has_busy_branch():
             self._operations.timed_out = min(self._open, key=lambda it: it.began).name
 
+    def _end_number(self, operation: Operation) -> float:
+        """Return the end number of an operation: -1 if it returns a handle, and ``inf`` if it has no known outcome."""
+        return self._rank(operation)[0]
+
     def _rank(self, operation: Operation) -> tuple[float, str, int]:
         """Return the sort key that decides the operation's turn. Operations without an outcome come last."""
         # `ordered_by` is None if an operation returns a handle. Such operations are sorted by name, because
@@ -332,6 +357,7 @@ class Sequencer:
     async def _give_turn(self, operation: Operation) -> None:
         """Let an operation return its outcome, or wake it so that it can read that outcome."""
         if operation.awaits_turn:
+            # The function gets an outcome now, so an earlier timeout of asyncio no longer decides what it does next.
             self.is_reacting, self._operations.timed_out = True, None
             if operation.ordered_by is not None:
                 self._begin_reaction(operation, operation.ordered_by)

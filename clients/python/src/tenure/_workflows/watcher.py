@@ -1,23 +1,26 @@
-"""The watcher decides what happens to parked operations, which are waiting for their steps to become ready.
+"""The watcher decides when an ``async`` function that waits is suspended.
 
-Suppose that one branch waits for a signal while another runs a step. As long as anything else is running, the watcher
-polls the cluster, and wakes the wait if its signal arrives. When the attempt does nothing but wait, the watcher
-suspends it. If a branch stays busy outside of steps, the task pauses: a suspension would cut that branch off, and
-otherwise the attempt would hold a worker for as long as the wait lasts.
+Suppose that a function gathers a wait for a signal and a step that sends a mail. Each of these calls is an *operation*.
+The wait is *parked*, because its signal has not arrived, and the step is *active*. The attempt cannot be suspended yet,
+because that would cut the step off. So ``_watch``, the main loop, does one of two things:
 
-Each attempt passes all earlier steps again. A function that starts another child whenever one ends would therefore take
-quadratic time if it were suspended for each child. So an attempt with many steps *lingers*: it stays on its worker for
-a while and polls its children, before it is suspended.
+* While an operation is active, it polls the cluster, and wakes the parked operations that are ready (``_wake_ready``).
+* When only parked operations are left, the attempt is *at rest*, and ``_suspend_at_rest`` ends it.
 
-``_watch`` is the main loop. An *operation* is one call such as ``step_async``, and is either parked or *active*. While
-an operation is active, the loop calls ``_wake_ready`` at intervals. When only parked operations are left, the attempt
-is *at rest*, and the loop calls ``_suspend_at_rest``. That waits in ``_lingers`` and ``_stays_busy``, and then calls
-``_suspend``. It returns to the loop instead if the counter ``Operations.changes`` has grown, which happens whenever an
-operation begins, parks, wakes or ends.
+Two things can delay that suspension:
 
-The *root* is the asyncio task of the function itself, and a *branch* is any of its asyncio tasks. A branch is *busy*
-while it does work outside of steps, such as an ``asyncio.sleep``. ``pass_turns`` yields to the event loop ``TURNS``
-times, so that results can travel through nested asyncio tasks.
+* The function may be *busy* with work outside of steps, such as an ``asyncio.sleep``, which a suspension would cut off,
+  too. ``_stays_busy`` gives that work some time. After that the task pauses, because the attempt would otherwise hold a
+  worker for as long as the wait lasts.
+* Each attempt passes all earlier steps again. A function that starts another child whenever one ends would take
+  quadratic time if it were suspended for each child. So an attempt with many steps *lingers*: it stays on its worker
+  for a while and polls its children (``_lingers``).
+
+Any progress during these delays calls the suspension off. It shows in the counter ``Operations.changes``, which grows
+whenever an operation begins, parks, wakes or ends.
+
+The *root* is the asyncio task of the function itself, and a *branch* is any of its asyncio tasks. ``pass_turns`` yields
+to the event loop ``TURNS`` times, so that results can travel through nested asyncio tasks.
 """
 
 from __future__ import annotations
@@ -62,6 +65,7 @@ class Watcher:
                 if not self._operations.active:
                     await self._suspend_at_rest()
                 elif (until_next_read := self._read_at + READ_INTERVAL - now()) > 0:
+                    # This wait ends early when the last active operation has parked or ended.
                     await self._operations.idle.next(until_next_read)
                 else:
                     await self._wake_ready()
@@ -93,7 +97,8 @@ class Watcher:
         if self._abandoned.has_cancelled:
             await in_thread(self._abandoned.withdraw_cancelled)
 
-        # Both calls also return true if an operation has changed, but this method then returns below.
+        # Wait for the two delays. Both calls also return true if an operation has changed, but this method then returns
+        # below. So after that return, `is_busy` means only that work outside of steps has not ended in time.
         is_busy = await self._lingers(changes) or await self._stays_busy(changes, busy_limit)
         # Only at this point is it certain that the function will not reach the other abandoned waits after all.
         if not is_busy and self._abandoned and self._operations.changes == changes:
@@ -101,22 +106,21 @@ class Watcher:
         if self._operations.changes != changes:
             return
 
+        # End the attempt, and wake the parked operations, which then raise the suspension. But if the function has
+        # already ended (`is_closed`), they are only leftovers, and are woken without a suspension so that they end.
+        # `tasks()` are the asyncio tasks that are in an operation.
         root = self._operations.state.steps.root
-        # If the function has already ended, the parked operations are only leftovers, and are woken so that they end.
-        # `is_closed` is true once the function has ended, and `tasks()` are the asyncio tasks that are in operations.
         if not self._operations.is_closed or root in self._operations.tasks():
             self._suspend(busy_limit if is_busy else None)
         self._operations.wake(*self._operations.parked)
 
-        # The woken operations raise the suspension. A root that is in no operation does not get it, and may wait
-        # forever for a suspended branch.
-        if (
-            root
-            and not is_busy
-            and root.get_loop() is asyncio.get_running_loop()
-            and root not in self._operations.tasks()
-        ):
+        # A root that is in no operation does not get the suspension, and may wait forever for a suspended branch.
+        if root and not is_busy and self._is_outside_operations(root):
             await self._cancel_if_stranded(root)
+
+    def _is_outside_operations(self, root: asyncio.Task[Any]) -> bool:
+        """Return true if the root runs in this event loop, and is in no operation through which it could be woken."""
+        return root.get_loop() is asyncio.get_running_loop() and root not in self._operations.tasks()
 
     async def _cancel_if_stranded(self, root: asyncio.Task[Any]) -> None:
         """Cancel a function that awaits something, such as an event, that only its suspended branches could provide."""
@@ -161,7 +165,8 @@ class Watcher:
         """Return true if the function stays busy for this many seconds, or until an operation changes."""
         since, is_lent = now(), False
         with ExitStack() as stack:
-            # Work that ends just before the first check has reached its next operation by the second check.
+            # The check is made twice on purpose. Work that has ended just before the first check may still be on its
+            # way to its next operation, and has reached it by the second one.
             while await self._is_busy() or await self._is_busy():
                 if self._operations.changes != changes or now() >= since + seconds:
                     return True
@@ -172,6 +177,7 @@ class Watcher:
         return False
 
     async def _wait_before_next_check(self, elapsed: float) -> None:
+        """Read the steps if a read is due, or else sleep. ``elapsed`` is the time for which the function was busy."""
         # Most work and most children are short, so the first checks and reads follow each other quickly.
         interval = min(max(elapsed, CHECK_INTERVAL), READ_INTERVAL)
         if now() >= self._read_at + max(interval, READ_INTERVAL_MIN):
@@ -184,10 +190,11 @@ class Watcher:
         ending, root, is_busy = self._operations.suspension(), self._operations.state.steps.root, busy_for is not None
         if is_busy:
             why = f"a timeout or other work outside of steps has gone on for {busy_for:.2g} s beside the wait"
+            # A `Suspended` with a reason in place of a step's name is a pause.
             ending = Suspended("", f"{why} `{ending.step}`, so the task cannot sleep; {TIMEOUT_ADVICE}")
         self._operations.state.ending.note(ending)
         # A root that is in no operation would not notice the pause, so it is cancelled.
-        if is_busy and root and root.get_loop() is asyncio.get_running_loop() and root not in self._operations.tasks():
+        if is_busy and root and self._is_outside_operations(root):
             root.cancel()
 
     async def _is_busy(self) -> bool:

@@ -25,6 +25,9 @@ Each operation runs inside the context manager ``Operation``, which has two effe
 A *race* is a wait for the first of several operations, as in ``asyncio.wait``. Its *losers* are the operations that the
 function then cancels or leaves behind. A ``Mistake`` is a wrong use of this API. It can *pause* the task instead of
 failing it, so that corrected code or an operator can continue the task.
+
+The class has five sections, which can be read separately: steps that run code, waits, children, the end of the attempt,
+and the helpers for records that all of them share.
 """
 
 from __future__ import annotations
@@ -81,7 +84,8 @@ class Workflow:
         self._store = store
         self._retry_on = retry_on
         self._records = Records(attempt, store)
-        #: The state that the open operations share. Its ``names`` are the steps that this attempt has reached.
+        #: The state that the open operations share. Its ``names`` are the steps that this attempt has reached. Its
+        #: ``abort`` makes an error the ending, and its methods ``raise_if_…`` raise if the attempt must not continue.
         self.operations = Operations(attempt, store, self._records, self._end)
         #: The waits for signals that the function has stopped awaiting. They must be withdrawn from the cluster, or
         #: they would take signals that later waits expect.
@@ -130,6 +134,7 @@ class Workflow:
 
                 # Run the code. Its value or its error is stored, unless the error ends the attempt.
                 run = await self._run(operation, code, tries)
+                # A call with wrong arguments is a flaw of the function, and must not be stored as the step's failure.
                 if run.error is not None and self._state.pauses_at_mistakes and is_wrong_call(code, run.error):
                     raise Mistake(f"the code of the step `{name}` does not take its arguments: {run.error}")
                 if run.error is not None and self._ends_attempt(run.error, tries):
@@ -174,9 +179,11 @@ class Workflow:
         # A programming error such as `NameError` pauses the task, so that corrected code can run the step again.
         if self._state.pauses_at_mistakes and is_slip(self._attempt, error):
             return True
-        # A step with its own retry options stores every error. Otherwise the error ends the attempt if the task may be
-        # retried for it, which is the first element of the verdict.
-        return tries is None and verdict(error, self._retry_on)[0]
+        # A step with its own retry options stores every error.
+        if tries is not None:
+            return False
+        may_retry_task, _ = verdict(error, self._retry_on)
+        return may_retry_task
 
     async def _prepare_code(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
         """Prepare for the code of a step.
@@ -205,7 +212,8 @@ class Workflow:
         try:
             await run.run(operation.is_async)
         except asyncio.CancelledError:
-            # If the next attempt could run this code again, a later pause waits for an operator to resume the task.
+            # A paused task normally tries again every minute, which would repeat this half-finished code. With this
+            # flag, a later pause waits for an operator instead, unless the next attempt repeats the cancellation.
             operation.was_code_interrupted = True
             raise
         operation.raised = run.error
@@ -234,7 +242,8 @@ class Workflow:
         """Store the outcome of a step's code: its value with its effects, or its error."""
         try:
             outcome = run.outcome()
-            self._drop_effects({key_hash(key) for key in map(key_of_effect, outcome.get("effects", ())) if key})
+            written_keys = map(key_of_effect, outcome.get("effects", ()))
+            self._drop_effects({key_hash(key) for key in written_keys if key})
             record = await self._change(operation, self._store.save, outcome)
         except Mistake as mistake:
             # The code has already run. With the step's name in the error, the pause waits for an operator, who either
@@ -274,8 +283,10 @@ class Workflow:
         """
         with self._abandoned.noting(name):  # If the function cancels this wait, it is noted as abandoned.
             async with Operation(self.operations, name, is_async) as operation:
+                # A wait stores its *sources*, the names that it waits for, unless it waits only for its own name.
                 fields = {} if of is None or of == name else source_fields(name, [of], {})
                 record = await self._wait_for_signal(operation, timeout, fields)
+                # `winner_of` returns the source that has ended the wait, or `None` after the timeout.
                 return signal_value(record, wanted) if winner_of(record, [name, of or name]) else default
 
     async def first(
@@ -323,6 +334,7 @@ class Workflow:
         if known is None or has_other_sources(known, fields):
             await self._begin_work(operation)
             if known is None and kind == "signal":
+                # Pause the task if changed code has replaced a wait that has already received a signal.
                 self._dropped_signals.check_new_wait(operation.name, operation.sources, operation.progress)
             await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
@@ -400,6 +412,10 @@ class Workflow:
             raise
 
     # ---- the end of the attempt ----
+    #
+    # When the function has ended, the worker calls `close` if the function is `async`. It then calls `accept_result` or
+    # `accept_failure`, either of which may replace the function's outcome with an ending. If an error is reported, it
+    # finally calls `blame_for`.
 
     async def close(self, error: BaseException | None) -> None:
         """End the operations that an ``async`` function has left behind. ``error`` is what the function has raised."""
@@ -421,6 +437,7 @@ class Workflow:
 
     def accept_failure(self, error: Exception) -> None:
         """Note a pause in place of an error with which the function itself fails the task. This may block."""
+        # An error that comes from a step's stored failure, or follows a stop, is reported as it is.
         if _failed_steps(error) or self._attempt.stopped.is_set():
             return
         # If the task would fail permanently without reaching a wait that has received a signal, that signal would be
@@ -448,6 +465,7 @@ class Workflow:
 
     def _warn_of_unawaited_children(self) -> None:
         """Warn of the children that the result of the function cancels, although it has never looked at them."""
+        # `orders` has the steps that have ended.
         names, self._unawaited = sorted(self._unawaited.difference(self._records.orders)), set()
         if names:
             steps = f"`{names[0]}`" + (f" and {len(names) - 1} more" if names[1:] else "")
@@ -469,6 +487,7 @@ class Workflow:
             # A wait whose request is still in flight may take a signal, which the restart would discard.
             for request in self.operations.waits_in_flight.copy():
                 request.wait()
+            # The losers count as cancelled, so that their waits are withdrawn below.
             for loser in others:
                 self.operations.allows_unawaited_coroutines = True
                 self._abandoned.note_cancelled(loser.name)
@@ -506,6 +525,8 @@ class Workflow:
         ``StepAborted``, which ``except Exception`` does not catch.
         """
         if self._state.ending.error is None:
+            # Put the task's id into the commands that the message advises. `pause_for` returns `None` unless the error
+            # pauses the task.
             name_task(self._attempt, error)
             self._state.ending.note(pause_for(self._attempt, error) or error)
         if isinstance(error, Exception) and not isinstance(error, Stopped):
@@ -536,7 +557,9 @@ class Workflow:
         if is_ordered:
             # Wait until the stored outcomes have been returned. The function may react by cancelling this operation.
             await operation.pass_gate()
-        # Only an `async` operation really waits at the gate, and the losers of races are noted during that wait.
+
+        # The losers of races must be known before they are sent below. They are noted while an operation waits at the
+        # gate, but only an `async` one really waits there. Any other operation has them noted here.
         has_gate_noted_losers = is_ordered and operation.is_async
         if not has_gate_noted_losers:
             self.operations.note_race_losers()
@@ -565,6 +588,7 @@ class Workflow:
 
 def _failed_steps(error: BaseException) -> set[str]:
     """Return the steps whose stored failures have caused an error."""
+    # `members_of` unpacks an exception group. An error that was raised `from` a step's failure counts as that failure.
     causes = (it if isinstance(it, StepFailed) else it.__cause__ or it for it in members_of(error))
     return {it.step for cause in causes for it in members_of(cause) if isinstance(it, StepFailed)}
 

@@ -4,14 +4,19 @@ A Django project defines its tasks with Django's ``@task``, but a Tenure worker 
 registers a Django task, and ``function_of`` wraps it in such a function. The wrapper unpacks the input, keeps Django's
 ``TaskResult`` (``result`` in this module) up to date, and sends Django's signals.
 
-The input of a task from ``enqueue`` is an *envelope*: the arguments together with Django's data about the call (see
-``_results.py``). Other submissions, such as the runs of a schedule, have *bare* arguments. *Claims* are the caller's
-statements about which arguments match their annotations.
+For example, ``send_mail.enqueue(7)`` submits the input ``{"id": …, "args": [7], "kwargs": {}, "queue_name": …}``. This
+*envelope* has the arguments together with Django's data about the call. Other submissions, such as the runs of a
+schedule, have only the *bare* arguments. The wrapper accepts both.
 
-In each attempt, the wrapper calls ``_accept`` to check and convert the input, ``_start``, ``_call`` for the task's own
-function, and finally ``_succeed`` or ``_fail``. If a step suspends the attempt, for example for a sleep, neither is
-called, because the task continues later. ``current()`` is the running attempt, and ``state_of`` returns its internal
-state. ``interface_of`` returns the classes of the package that defines a task: Django or a backport.
+The first half of the file finds and declares the tasks. The second half, from ``function_of`` on, runs one attempt:
+
+1. ``_accept`` checks the input, and converts the arguments to their annotated types.
+2. ``_start`` creates the result, and ``_call`` runs the task's own function.
+3. ``_succeed`` or ``_fail`` reports the end to Django. Neither is called if a step suspends the attempt, for example
+   for a sleep, because the task continues later.
+
+``current()`` is the running attempt, and ``state_of`` returns its internal state. ``interface_of`` returns the classes
+of the package that defines a task: Django or a backport.
 """
 
 from __future__ import annotations
@@ -62,6 +67,7 @@ def declare(task: Any) -> None:
     """Register a task under its import path. If several have one path, the task that an import finds wins."""
     path = task.module_path
     known = DECLARED.setdefault(path, task)
+    # The first task with this path stays, unless the module's attribute of that name is a task with another function.
     module, _, name = path.rpartition(".")
     imported: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
     if _is_task(imported) and imported.module_path == path and imported.func is not known.func:
@@ -206,8 +212,12 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
     attempt, envelope = current(), envelope_in(args)
     # Error messages then begin with the full path of the exception class, which Django needs.
     state_of(attempt).qualifies_errors = True
+
+    # Django's result needs an envelope, so one is made up for bare arguments.
     if envelope is None:
         return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, None, is_from_code=False)
+
+    # `misfit` says why the arguments do not fit the function's parameters, for example after a deployment.
     if reason := misfit(task, envelope["args"], envelope["kwargs"]):
         error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
         # This raises `Suspended` if the task may pause. Otherwise it returns, and the attempt fails with this input.
@@ -220,7 +230,11 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
 def _received(
     task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None, *, is_from_code: bool
 ) -> tuple[Any, Any]:
-    """Return the arguments as annotated. If one is invalid, the task pauses or fails."""
+    """Return the arguments as annotated. If one is invalid, the task pauses or fails.
+
+    ``claims`` lists the arguments that did not match the caller's own annotations either. ``is_from_code`` is true if a
+    call in Python has written the input. The task may then pause, because a worker with matching code may come later.
+    """
     try:
         return received_arguments(task, args, kwargs, claims)
     except ValueError as cause:

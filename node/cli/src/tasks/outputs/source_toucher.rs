@@ -47,8 +47,9 @@ pub(super) struct SourceToucher {
     trees: HashSet<SentTree>,
     /// The time of the newest result, in nanoseconds since 1970.
     newest_ns: u64,
-    /// The files that this process has written, and their directories. A search must not take them for edited sources.
-    /// The key identifies such a file under any of its names, without reading it.
+    /// The results that this process has written, and the directories above them, each with its path below `root`. They
+    /// may lie inside a sent tree, and a search must not take them for edited sources. The key identifies such a file
+    /// under any of its names, and stops matching as soon as the user edits it.
     written: HashMap<FileVersion, PathBuf>,
     /// The number of entries of `written` that were left after the outdated ones were last removed.
     written_after_pruning: usize,
@@ -71,6 +72,7 @@ impl SourceToucher {
     ) {
         self.trees.extend(staging.sent_trees().iter().cloned());
         self.newest_ns = self.newest_ns.max(staging.arrival_ns());
+        // The results are remembered only for the search in sent trees.
         if staging.sent_trees().is_empty() {
             return;
         }
@@ -108,12 +110,15 @@ impl SourceToucher {
         is_result: impl Fn(&ChangedFile) -> bool,
     ) -> Vec<(PathBuf, io::Result<()>)> {
         let (began, mut changed, mut outcomes) = (Instant::now(), BTreeSet::<ChangedFile>::new(), Vec::new());
+        // Collect the files that differ from the trees as they were sent.
         for tree in self.trees.drain() {
             match tree.changed_files(root) {
                 Ok(files) => changed.extend(files),
                 Err(error) => outcomes.push((tree.path().join("."), Err(error))),
             }
         }
+
+        // Touch the sources among them, and remember these for the results that arrive during the pause.
         self.sources = self.sources_among(root, &changed, is_result);
         outcomes.extend(self.touch_known_sources(root));
         if self.sources.len() > RETOUCHED_MAX {
@@ -125,6 +130,7 @@ impl SourceToucher {
 
     /// Makes the sources that the last search has found newer than the results, and returns the outcome for each path.
     pub(super) fn touch_known_sources(&self, root: &Path) -> Vec<(PathBuf, io::Result<()>)> {
+        // Sort the sources that need touching, the oldest first.
         let mut ranked = BTreeSet::new();
         for name in &self.sources {
             let path = root.join(name);
@@ -133,6 +139,7 @@ impl SourceToucher {
                 ranked.extend(self.rank_of(&path).map(|rank| (rank, name.clone())));
             }
         }
+
         let (mut time_ns, mut outcomes) = (self.newest_ns, Vec::new());
         for (_, name) in ranked {
             let touched = resolve_inside(root, &root.join(&name)).and_then(|path| touch_after(&path, time_ns));
@@ -176,7 +183,8 @@ impl SourceToucher {
     /// they are.
     fn rank_of(&self, path: &Path) -> Option<u64> {
         let version @ (_, _, time_ns) = version_of(path)?;
-        (time_ns <= self.newest_ns).then(|| if self.written.contains_key(&version) { 0 } else { time_ns })
+        let has_time_from_result = self.written.contains_key(&version);
+        (time_ns <= self.newest_ns).then_some(if has_time_from_result { 0 } else { time_ns })
     }
 }
 

@@ -13,11 +13,17 @@
 //! A schedule that cannot continue is *blocked*, for example until its previous task has ended. It then moves from
 //! `Schedules::ticks`, the index by next date, to `Schedules::holds`, with a `TickBlocker` that says what it waits for.
 //!
-//! The parameter `submitter` submits the task of a date, and gives access to the rest of the state.
+//! The file follows the three steps. `DueDates::of` and `Schedules::due` run on the leader, and the two methods
+//! `decide` run on every replica. Their parameter `submitter` submits the task of a date, and gives access to the rest
+//! of the state.
 //!
-//! Two rare cases also appear here. A *return* moves a schedule back after a wrong clock has moved it into the future
-//! (see `returns`). A date is *in doubt* if this cluster was restored or recovered, and the original cluster may have
-//! run that date already. Its task is then held for an operator (see `inherited`).
+//! Two rare cases also appear here:
+//!
+//! * A leader's clock was a year ahead, so the schedule's next date is in the next year. Once the clock is corrected,
+//!   the leader proposes a *return*, which moves the schedule back (see `returns`).
+//! * This cluster was restored or recovered, and the original cluster may have run a date already. That date is *in
+//!   doubt*, and its task is *held*: it starts only if an operator agrees (see `inherited`). This is unrelated to the
+//!   `hold` of a blocked schedule.
 //!
 //! # Invariants
 //!
@@ -167,8 +173,9 @@ impl Schedules {
     /// Lists the due dates of the first of these schedules, until one budget is used up.
     fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
         let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
-        // Many schedules have the same expression. After an outage, each would compute the same long list. So this maps
-        // everything that `DueDates::of` depends on to the index of the first list in `all`, which later ones copy.
+        // Many schedules have the same cron expression, and after an outage each would compute the same long list. So
+        // a list is computed once and then copied. The key of this cache is everything that `DueDates::of` depends on,
+        // and the value is the index of the computed list in `all`.
         let mut list_index_by_timing = BTreeMap::new();
         for (next, name) in ticks {
             if dates >= DATES_MAX || computed >= COMPUTED_MAX {
@@ -262,7 +269,8 @@ impl Schedules {
 }
 
 impl ScheduleRecord {
-    /// Returns true if the proposal fits the schedule's current state, and is not outdated.
+    /// Returns true if the proposal fits the schedule's current state, and is not outdated. The schedule may have been
+    /// paused, blocked or changed since the leader read it. Only a return may move a blocked schedule.
     pub(super) fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
         let is_return = due.next < due.expected;
         !self.is_paused
@@ -276,11 +284,12 @@ impl ScheduleRecord {
     /// `overlap`. If a date must wait, it becomes the next date, and the later dates are left for another proposal.
     fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, submitter: &mut TickSubmitter<'_, '_>) {
         let retry_later = Some(TickBlocker::Until(submitter.step.time + RETRY_AFTER));
+        let (has_no_next_date, is_return) = (due.next == due.expected, due.next < due.expected);
+
+        // Move the schedule past all dates of the proposal. A date that must wait moves it back below.
         self.next = due.next;
-        // If the leader has found no next date, the schedule tries again later.
-        self.tally.hold = retry_later.filter(|_| due.next == due.expected);
-        // The schedule moves back, because a wrong clock had moved it into the future.
-        if due.next < due.expected {
+        self.tally.hold = retry_later.filter(|_| has_no_next_date);
+        if is_return {
             self.last_tick = self.last_tick.filter(|last| *last <= now);
             self.tally.returned_from = Some(due.expected);
         }
@@ -317,11 +326,13 @@ impl ScheduleRecord {
                     self.skip(1, SkipReason::Draining, submitter);
                 }
                 _ => match self.submit(&due.name, date, self.schedule.overlap, submitter) {
-                    // The mark holds the new task for an operator.
+                    // The date has a task. `fresh` is true if this call has created it, and the mark holds it for an
+                    // operator.
                     Ok(Some(new)) if new.fresh && is_in_doubt => {
                         submitter.tasks.mark_in_doubt(new.task, InDoubtMark::Start);
                     }
                     Ok(Some(_)) => {}
+                    // An earlier task has not ended, and the setting `overlap` allows no further one.
                     Ok(None) => self.skip(1, SkipReason::Overlap, submitter),
                     // The task was refused, for example because the cluster is full.
                     Err(_) => {

@@ -30,9 +30,10 @@ impl Permits {
                 // Before cluster version 9, the head blocks all tasks behind it.
                 return Some(Vertex::Task(head.task));
             }
-            // From version 9 on, a head that cannot start leaves the line. The exception is a *collector*, which stays
-            // to gather the permits of several limits. If it has claimed this limit, the limit keeps one permit for it,
-            // which this task cannot get.
+            // From version 9 on, a head that cannot start leaves the line, and so blocks no other task. The exception
+            // is a *collector*: a task that needs several limits, say `api` and `db`, and would starve if they were
+            // never free together. It stays at the head, and may *claim* `api` while it waits for `db`. The limit then
+            // keeps one permit for it, which this task cannot get.
             let has_claimed = self.is_collector(head) && self.claims.get(name) == Some(&head.task);
             has_claimed.then_some(Vertex::Claimed(name, head.task))
         });
@@ -49,8 +50,9 @@ impl Permits {
         // `busy` has the keys that are in use, and `keyed` has the tasks that wait for each key, in their order.
         self.busy.get(key).copied().or_else(|| {
             let (_, next) = first_of_key(&self.keyed, &key.into())?;
-            // A run of a schedule reserves the schedule's key once it has reached a step, which gives it the rank
-            // `Begun`. It then comes before the first waiting task, even though it is not using the key.
+            // Suppose that the runs of a schedule share a key, and one run is a workflow that sleeps between two steps.
+            // It is not using the key, but must continue before the next run starts. So a run reserves the key once it
+            // has reached a step, which gives it the rank `Begun`, and it then comes before the first waiting task.
             let reserving_run = self.reserved_by(&self.tasks[&next]).filter(|id| self.tasks[id].rank == KeyRank::Begun);
             Some(reserving_run.unwrap_or(next))
         })
