@@ -47,7 +47,7 @@ pub(crate) struct Node {
     link: SocketAddr,
     http: SocketAddr,
     zookeeper: Option<SocketAddr>,
-    /// The ports and proxies of the application that embeds the node.
+    /// If the process is an application that embeds the node: the application's own ports, and its proxies.
     pub(crate) wiring: Wiring,
     program: PathBuf,
     slots: u32,
@@ -65,6 +65,7 @@ impl Processes {
     ///
     /// If no port is free, if the directory cannot be created, or if a process cannot be started.
     pub fn spawn(settings: Settings) -> Result<Self, StartError> {
+        // Use the given directory, or else a temporary one.
         let temporary = match settings.folder {
             Some(_) => None,
             None => {
@@ -77,7 +78,10 @@ impl Processes {
             (None, None) => unreachable!("one of the two was just made"),
         };
         std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
-        // Each node needs one port for links and one for HTTP. In its own network namespace, it uses the fixed `PORTS`.
+
+        // Reserve the ports. Each node needs one for links and one for HTTP, unless it has its own network namespace
+        // and uses the fixed `PORTS`. It needs a third one if the settings ask for a ZooKeeper port, but leave its
+        // number open.
         let node_port_count = if settings.network.is_none() { settings.nodes * 2 } else { 0 };
         let zookeeper_port_count =
             if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
@@ -91,6 +95,9 @@ impl Processes {
                 hosts.flat_map(|address| PORTS.map(|port| SocketAddr::new(address, port))).collect()
             }
         };
+
+        // Describe the nodes. `addresses` has a pair for each: its address for links, and its address for HTTP. If the
+        // settings have an address for the first node, the other nodes get the following ports instead.
         let mut processes = Self { settings, nodes: Vec::new(), folder, temporary, ports };
         for (index, pair) in addresses.as_chunks::<2>().0.iter().enumerate() {
             let Settings { http, zookeeper, .. } = processes.settings;
@@ -98,6 +105,8 @@ impl Processes {
             node.http = http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port()));
             node.zookeeper = zookeeper.map(|first| nth_address(first, index, || zookeeper_ports[index].port()));
         }
+
+        // `restart` also starts a node for the first time.
         for index in 0..processes.nodes.len() {
             processes.restart(index)?;
         }
@@ -134,13 +143,13 @@ impl Processes {
         let begin = Instant::now();
         for index in 0..self.nodes.len() {
             while self.nodes[index].child.is_some() && !(self.is_ready(index).await && self.is_serving(index).await) {
-                self.check_start(index, begin.elapsed(), timeout).await?;
+                self.check_and_pause(index, begin.elapsed(), timeout).await?;
             }
         }
         Ok(())
     }
 
-    /// Returns true if the application accepts connections at all its own ports.
+    /// Returns true if the application accepts connections at all its own ports. A plain node has none, and passes.
     async fn is_serving(&self, index: usize) -> bool {
         self.nodes[index].wiring.closed_port().await.is_none()
     }
@@ -164,11 +173,12 @@ impl Processes {
 
     /// Fails if this node has ended, or if the wait for it has taken too long. Otherwise waits for a moment. If the
     /// nodes are embedded in an application, it fails if any of them has ended.
-    async fn check_start(&mut self, index: usize, waited: Duration, timeout: Duration) -> Result<(), StartError> {
+    async fn check_and_pause(&mut self, index: usize, waited: Duration, timeout: Duration) -> Result<(), StartError> {
         // An application whose last process fails would otherwise leave the first one waiting for it.
         let watched = if self.settings.application.is_some() { 0..self.nodes.len() } else { index..index + 1 };
         for index in watched {
             if let Some((status, mut log)) = self.ended(index) {
+                // For an application, add the likely cause to its last lines.
                 let exit = self.nodes[index].child.as_mut().and_then(Child::ended);
                 if self.settings.application.is_some() && exit.is_some_and(|status| status.success()) {
                     log.push(IN_FOREGROUND.into());
@@ -347,6 +357,7 @@ impl Processes {
         let mut wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
         wrapper.extend_from_slice(&self.settings.wrapper);
         // A hidden subcommand of the program starts the node in a new Unix session, and still ties it to this process.
+        // Only the original nodes are detached, and not those that are added later.
         if self.settings.is_detached && index < self.settings.nodes {
             let (program, parent) = (program.display().to_string(), std::process::id().to_string());
             wrapper.extend([program, sdk::handler::exec::WRAPPER.into(), parent, "--detach".into(), "--".into()]);
@@ -372,7 +383,8 @@ impl Processes {
         node.wiring.configure(command);
     }
 
-    /// Returns the addresses that a node joins. A single node has no other node to join.
+    /// Returns the addresses that a node joins, which are the addresses of the original nodes. Returns `None` for the
+    /// first node of a cluster of one.
     fn join_list(&self, index: usize) -> Option<String> {
         let join: Vec<_> = self.nodes.iter().take(self.settings.nodes).map(|node| node.link.to_string()).collect();
         (index >= self.settings.nodes || join.len() > 1).then(|| join.join(","))

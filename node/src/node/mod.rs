@@ -277,13 +277,17 @@ impl Node {
     /// node's own actors together with its files and its HTTP server, and finally gossip.
     async fn run_shutdown(self, drain: Duration) {
         let Self { hosts, inside, node_runtime, server, zookeeper, .. } = self;
-        // ZooKeeper clients move their sessions to other nodes.
+
+        // Stop taking new work. ZooKeeper clients move their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
-        // The number of outputs that only this node stores, as its gossip shows it. The other nodes must learn the
-        // final number before this node leaves.
-        let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
+        // A node tells the others through gossip how many outputs it alone stores. The shutdown hands these over, so
+        // remember the published number, to find out later whether a new one must be spread.
+        let sole_outputs_before = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
+
+        // Let the attempts and the application's actors finish. Gossip has its own clock, so the beginning is noted
+        // twice.
         let began = std::time::Instant::now();
         let began_in_gossip = inside.membership.now();
         // This future ends if so many voters have left that no quorum is possible. It cuts the waits below short.
@@ -294,7 +298,7 @@ impl Node {
         let time_left = || drain.saturating_sub(began.elapsed());
         let hand_over_files = async {
             inside.files.finish_shutdown(time_left()).await;
-            alarms::spread_sole_outputs(&inside.files, &inside.membership, sole_outputs).await;
+            alarms::spread_sole_outputs(&inside.files, &inside.membership, sole_outputs_before).await;
         };
         let stop_http = async {
             if let Some(server) = server {
@@ -302,6 +306,7 @@ impl Node {
             }
         };
         node_runtime.shutdown_after(time_left(), is_cluster_stopping(), hand_over_files, stop_http).await;
+
         // Membership ends last, because the other nodes must keep their links to this node until the last result is
         // recorded.
         inside.membership.leave(LEAVE_TIMEOUT).await;
@@ -335,11 +340,16 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
     // `joining` is `None` if the node hosts no actors.
     if hosts.joining().is_some() {
         node_runtime.finish_attempts(drain, is_cluster_stopping()).await;
-        // Sharded actors get half of the time for their messages. The other half is for their `post_stop` methods.
+
+        // Sharded actors get half of the remaining time for their messages. The other half is for their `post_stop`
+        // methods. The last argument is the future at whose end `finish_work` gives up: after that time, or when the
+        // cluster is stopping.
         #[cfg(feature = "ractor-0-16")]
         sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_cluster_stopping()))
             .await;
-        // The actors get the rest of `drain`, but at least `LAST_TURNS_TIME` unless `drain` itself is shorter.
+
+        // Stop the actors, so that other nodes can host them. They get the rest of `drain`, but at least
+        // `LAST_TURNS_TIME` unless `drain` itself is shorter.
         let actor_time = time_left().max(drain.min(LAST_TURNS_TIME));
         // After half of that time, `hurry` lets calls to sharded actors fail instead of waiting for a host. Otherwise a
         // `post_stop` that makes such a call could be killed before it has saved its state.
@@ -352,6 +362,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
             never = hurry => match never {},
         }
     }
+
     // Deliver the messages that are still buffered. Even a node without actors may have some.
     #[cfg(feature = "ractor-0-16")]
     sdk::actors::sharded::flush_all(client, tokio::time::timeout(time_left(), is_cluster_stopping())).await;

@@ -6,9 +6,10 @@
 //!    `openings` until the log has applied it.
 //! 2. `on_node_opened` sees the applied entry, and calls `welcome`. That sends `Welcome`, and dispatches the worker's
 //!    attempts.
-//! 3. The worker regularly asks to renew its session. `on_renew` notes the request in the worker's field `asked`.
-//! 4. `request_renewals` passes the requests of all workers to the replica together, and moves each from `asked` to
-//!    `proposed`. When the replica has confirmed a renewal, `on_renewed` sends another `Welcome`.
+//! 3. The worker regularly asks to renew its session. `on_renew` only notes the request, in the worker's field `asked`.
+//! 4. `request_renewals` passes the requests of all workers together to the replica, which confirms renewals without
+//!    waiting for the log. While a request is there, it is in the worker's field `proposed` instead of `asked`. When
+//!    the replica has confirmed it, `on_renewed` sends another `Welcome`.
 //! 5. The worker leaves with `Goodbye` (`on_goodbye`), or it is lost. Either way, `on_node_ended` sees the end of its
 //!    session applied.
 //!
@@ -76,12 +77,14 @@ impl Master {
         let is_external = self.workers.get(&node).and_then(|worker| worker.outside()).is_some();
         if !is_external && session_incarnation.is_some_and(|known| known < incarnation) {
             // The node has restarted. The end of its old session will count as a worker's death against every task that
-            // ran there. So first take back the attempts of the tasks that are spared from this blame.
+            // ran there. But some tasks must not be blamed for this death, and are called *spared*. Take their attempts
+            // back first.
             self.take_back_spared(now, node);
         }
 
         // Record the hello. It shows that the worker is alive, and the worker now waits for a new welcome.
         let worker = self.workers.entry(node).or_default();
+        // `greeted` is the process that has sent a hello on the current link.
         worker.greeted = Some(incarnation);
         // With `nesting`, a slot that a waiting parent has lent goes only to a more deeply nested task, such as its
         // child. In an older cluster version, a child has the same depth as its parent and would never get that slot,
@@ -97,6 +100,7 @@ impl Master {
             worker.asked = Some(sent);
             self.renew_at = Some(now);
         }
+
         // Decide on an opening, unless the process has a session with this offer already.
         self.record_offer(now, node, Some(sent));
         // Compare the attempts that the worker holds with its grants, so that missing ones are dispatched again.
@@ -163,7 +167,8 @@ impl Master {
         // Check later if the log must record that this node has begun or ceased to fail its tasks.
         self.has_faults_to_note = true;
 
-        // The pending opening is finished if this entry is that opening, or belongs to a newer process of the node.
+        // The rest concerns the opening that the master has decided for this node, if there is one. It is finished if
+        // this entry is that opening, or belongs to a newer process of the node.
         let Some(&SessionChange { incarnation: requested_incarnation, sent, at: requested_at, .. }) =
             self.openings.get(&node)
         else {
@@ -175,9 +180,10 @@ impl Master {
             self.openings.remove(&node);
         }
 
-        // `sent` is set if a worker waits for a welcome, and the worker will count a full TTL from that time. This is
-        // safe only if the session lasts a full TTL from the arrival of the request. An earlier entry with the same
-        // offer has an earlier deadline, and so does not qualify.
+        // `sent` is set if a worker waits for a welcome. The worker will then count a full TTL from the time at which
+        // it sent its hello, so the session must last at least that long. That is certain if it lasts a full TTL from
+        // `requested_at`, the later time at which the hello arrived. An earlier entry with the same offer fails this
+        // test.
         if let Some(sent) = sent
             && is_requested_opening
             && deadline >= requested_at + ttl
@@ -261,8 +267,8 @@ impl Master {
         }
     }
 
-    /// Records a session that the log has opened or changed. For an external worker, the session's incarnation is the
-    /// number of its moves between nodes.
+    /// Enters a session that the log has opened or changed into the master's tables. For an external worker, the
+    /// session's incarnation is the number of its moves between nodes.
     pub(super) fn open(&mut self, mut session: NodeSession) {
         self.sessions.insert(session.session, session.node);
         let worker = self.workers.entry(session.node).or_default();
@@ -270,7 +276,7 @@ impl Master {
         if worker.route.is_none_or(|route| route.moves < session.incarnation) {
             worker.route = session.outside.as_ref().map(|it| RelayNode { via: it.via, moves: session.incarnation });
         }
-        // The replica may have confirmed renewals that come later in the log.
+        // The replica may already have confirmed a later renewal, so the deadline must not move back.
         if let Some(known) = worker.session.as_ref().filter(|known| known.session == session.session) {
             session.deadline = session.deadline.max(known.deadline);
         }
@@ -319,7 +325,8 @@ impl Master {
         self.workers.entry(node).or_default().relink(is_linked);
         for (fence, task) in self.grants_of(node) {
             match self.live_tasks.granted(task) {
-                // The grant was sent on the earlier link. Whether the worker has received it is unknown.
+                // In all three states, the grant was sent on the earlier link. Whether the worker has received it is
+                // unknown.
                 Some((_, _, DispatchState::OnThisLink | DispatchState::Missing | DispatchState::Again)) => {
                     self.live_tasks.set_dispatch(task, DispatchState::Earlier)
                 }

@@ -140,7 +140,7 @@ pub struct ClusterLinks {
 struct SharedLinkState {
     table: Arc<LinkTable>,
     address: SocketAddr,
-    /// The random part of this gateway's name.
+    /// The random number in the name of this process's gateway actor. Peers learn it from the hello.
     gateway: u64,
     gateway_actor: ActorCell,
     /// A hash of the cluster name and the secret. Both sides of a link prove that they have the same one.
@@ -210,6 +210,7 @@ pub fn worker_name(cluster: &str, node: NodeId) -> CertificateName {
 ///
 /// [`StartError`], and nothing is left running.
 pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartError> {
+    // Check the settings, and bind the port.
     let Config { identity, listen, advertise, secret, tls, insecure } = config;
     let name_length = identity.cluster_name.len();
     if name_length == 0 || name_length > hello::MAX_NAME {
@@ -220,6 +221,8 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         Some(listener) => listener.local_addr().map_err(|source| StartError::Listen { addr: listen, source })?,
         None => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
     };
+
+    // Start the gateway actor under its supervisor, and assemble the shared state.
     let cookie = cookie(&identity.cluster_name, secret.as_deref());
     let node = identity.node;
     let (table, inbox) = LinkTable::new(identity);
@@ -383,17 +386,25 @@ impl SharedLinkState {
         theirs: Hello,
         is_dialled_by_us: bool,
     ) {
+        // Describe the peer, and split the stream: `guard` can close the socket, `ended` reports its end, and `halves`
+        // are for reading and writing.
         let addr = theirs.address(from);
         let Hello { node, incarnation, role, gateway, link: peers_name, .. } = theirs;
         let peers_gateway = Arc::new(PeerGateway::new(gateway_name(node, incarnation, gateway)));
         let LinkStream { guard, ended, halves } = stream.into_link(peers_gateway.clone());
-        // The generation numbers the links of this process.
+
+        // Offer the link to the table. The generation numbers the links of this process, and the wire is what the table
+        // sends through.
         let generation = next_generation();
         let wire = GatewayWire { peer: peers_gateway.clone(), guard: guard.clone() };
         // The two names are the random numbers for this link that each side has sent in its hello.
         let newcomer = NewPeer { node, incarnation, role, addr, name: ours.link, peers_name };
         let dialler = if is_dialled_by_us { ours.node } else { node };
+        // `admit` returns `None` if it keeps an existing link instead, for example after both sides have dialled.
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
+
+        // The peer is alive, so stop looking for evidence of its death. Then start the monitor, which runs the link.
+        // `Fatal::guard` is unrelated to the socket's guard, and stops the node if the task panics.
         self.suspects.lock().forget(node);
         let monitor =
             LinkMonitor { shared: self.clone(), link: link.clone(), guard, ended, is_dialled_by_us, peers_gateway };
@@ -426,6 +437,7 @@ impl SharedLinkState {
         }
     }
 
+    /// Starts an async task that ends when the links stop. If it panics, the node stops.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(self.fatal.guard("a task of the links", task)));
     }
@@ -452,6 +464,7 @@ fn listener(role: LinkRole, listen: SocketAddr, may_leave_machine: bool) -> Resu
     Ok(Some(listener))
 }
 
+/// Returns the hash by which two processes check that they have the same cluster name and secret.
 fn cookie(cluster_name: &str, secret: Option<&str>) -> String {
     let mut hash = Sha256::new();
     hash.update(b"tenure\0");

@@ -14,10 +14,19 @@
 //! This file has both sides. `GuardedCommand` is used by the *parent*, the process that holds the lock, such as
 //! `tenure lock`. `run` and the functions after it run in the guardian.
 //!
+//! The two talk over a Unix socket, which the code calls `link`. The parent sends each expiry as eight bytes. The
+//! guardian sends the process id of the command, and later the byte `STOPPED` if it stops the command. For the command
+//! of a shard, it sends the byte `NOT_STARTED` if the program could not be executed.
+//!
+//! # How the node notices the end
+//!
 //! A node *watches* the processes of a session on its own machine, so that it can end the session as soon as they have
-//! all ended. `tenure shards` runs one command for each shard, and so has many guardians. The node watches a single
-//! *sentinel* process in their place, to which each guardian holds a pipe as its stdin. The flag `keep_stdin` therefore
-//! marks the command of a shard.
+//! all ended. Normally, the parent asks the node to watch the guardian, too.
+//!
+//! `tenure shards` runs one command for each shard, and so has many guardians. The node watches a single *sentinel*
+//! process in their place, to which each guardian holds a pipe as its stdin. Such a guardian gets the flag
+//! `--keep-stdin`, so that it does not pass this pipe on to its command. That flag therefore also marks the command of
+//! a shard.
 //!
 //! # Invariants
 //!
@@ -36,10 +45,6 @@
 //!
 //! Without Linux, no process can adopt orphans. The invariants then hold only for the process group of the command, and
 //! nothing kills the command if both processes are killed simultaneously.
-//!
-//! The guardian and its parent talk over a Unix socket. The parent sends each expiry as eight bytes. The guardian sends
-//! the process id of the command, and later the byte `STOPPED` if it stops the command. For the command of a shard, it
-//! sends the byte `NOT_STARTED` if the program could not be executed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
@@ -309,8 +314,10 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     let cannot_supervise = |error: std::io::Error| internal_error(&format!("cannot supervise the command: {error}"));
+    let is_shard = args.keep_stdin;
+
     // In its own Unix session, the guardian also outlives a parent that is killed as the command of a task.
-    let has_terminal = !args.keep_stdin && File::open("/dev/tty").is_ok();
+    let has_terminal = !is_shard && File::open("/dev/tty").is_ok();
     if !has_terminal {
         ProcessSession::detach();
     }
@@ -334,14 +341,14 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     // Start the command, and tell the parent its process id.
     args.files.into_iter().for_each(platform::lower_open_files);
     // The command of a shard has no stdin, which is therefore free for a pipe that reports a failed start.
-    let (failure_reader, failure_writer) =
-        args.keep_stdin.then(std::io::pipe).transpose().map_err(cannot_supervise)?.unzip();
+    let (failure_reader, failure_writer) = is_shard.then(std::io::pipe).transpose().map_err(cannot_supervise)?.unzip();
     let mut to_parent = link.try_clone().map_err(cannot_supervise)?;
-    // The hidden verb of `parent` runs the command so that it is killed if the guardian dies.
+    // Start the command through another hidden subcommand of this program (`parent::VERB`), which makes the kernel kill
+    // it if the guardian dies.
     let child = Command::new(platform::system().own_program().map_err(cannot_supervise)?)
         .arg0("tenure")
         .args([parent::VERB, &getpid().to_string()])
-        .args(args.keep_stdin.then_some("--report-failure"))
+        .args(is_shard.then_some("--report-failure"))
         .arg("--")
         .args(&args.command)
         .stdin(failure_writer.map_or_else(Stdio::inherit, Stdio::from))
@@ -374,29 +381,32 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
 
 /// Ends the processes that a command with this exit code has left behind. Meanwhile, another thread still watches the
 /// expiry of the lock.
-///
-/// `linger` waits a limited time for them without sending a signal, and returns true if all have ended. `ask_to_end`
-/// waits for at most its first duration, and sends SIGTERM after its second.
 fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: bool) {
     let warn = |text: &str| {
         queue_stderr();
         Output::new(Format::Table, Color::Never, false, false).warning(text);
     };
-    // A filter is a process such as `tee` that reads the command's output, and may need time to write the rest.
+
+    // A *filter* is a process such as `tee` that reads the command's output, and may need time to write the rest. It
+    // never gets SIGTERM. `linger` waits a limited time without sending a signal, and returns true if all processes
+    // have ended.
     if code == 0 {
-        // `keep_stdin` is set only for the commands of shards.
+        // After a success, first let the processes finish undisturbed. Then send SIGTERM, and wait for the grace
+        // period. Only the command of a shard (`keep_stdin`) gets the warning.
         if !descendants.linger() && args.keep_stdin {
             warn("the command has left processes in the background; they are stopped, so their output may be cut off");
         }
         descendants.ask_to_end(args.grace, Duration::ZERO);
     } else {
         // If a signal interrupted a shell, the shell ends before the programs that it has started. They got the same
-        // signal, and have time to react to it.
+        // signal, so they have half of the grace period to react to it before they get SIGTERM.
         descendants.ask_to_end(args.grace, args.grace / 2);
         if descendants.has_filter() {
             descendants.linger();
         }
     }
+
+    // Kill whatever is left.
     let kills_filter = descendants.has_filter();
     descendants.kill();
     // No warning goes to a terminal, because a background process that writes to it can be stopped by SIGTTOU.
@@ -423,6 +433,7 @@ impl CommandDeadline {
     /// Returns when the command must be killed: the lock is about to expire, or the parent has ended. Sends SIGTERM to
     /// the command when its grace period begins.
     fn watch(&mut self, mut link: UnixStream, command: Pid) {
+        // The same check with a wider margin fails one grace period earlier, which is the time for SIGTERM.
         let sigterm_policy =
             GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         loop {

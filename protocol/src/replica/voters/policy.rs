@@ -5,16 +5,16 @@
 //! failover between two steps loses nothing.
 //!
 //! Suppose that one of three voters is lost. The first step makes another member a learner. When that learner has
-//! caught up, a later step makes it a voter in place of the lost one. The code calls a position as a voter a `seat`.
+//! caught up, a later step makes it a voter in place of the lost one.
 //!
-//! A node is *heard* if it has answered the leader lately and accepts what it is sent, and *lost* if the leader has
-//! given it up. It is *excluded* or *preferred* if the roster says that it should not or should vote, and *barred* if
-//! it must not vote.
+//! A node is *heard* if it has answered the leader lately and accepts what it is sent, and *lost* if it has been silent
+//! for so long that it should be replaced. It is *excluded* or *preferred* if the roster says that it should not or
+//! should vote, and *barred* if it must not vote.
 //!
-//! `next` is the entry point. `Seats::of` sorts the nodes into voters that stay and nodes that are to get a vote.
-//! `Seats::voters` and `Seats::learners` derive the next configuration from that, and `why_stuck` explains why none is
-//! possible. A *zone* is a group of nodes that may fail together. The module `choice` picks among the possible voters,
-//! so that no zone has a majority. An *observer* is a node that needs the log even without a vote.
+//! `next` is the entry point. `VotePlan::of` sorts the nodes into voters that stay and nodes that are to get a vote.
+//! `VotePlan::voters` and `VotePlan::learners` derive the next configuration from that, and `why_stuck` explains why
+//! none is possible. A *zone* is a group of nodes that may fail together. The module `choice` picks among the possible
+//! voters, so that no zone has a majority. An *observer* is a node that needs the log even without a vote.
 //!
 //! # Invariants
 //!
@@ -52,7 +52,7 @@ pub(in crate::replica) struct PolicyView<'a> {
     pub(in crate::replica) heard: &'a BTreeSet<NodeId>,
     /// Learners that hold all but the newest entries.
     pub(in crate::replica) caught_up: &'a BTreeSet<NodeId>,
-    /// Voters and learners that are given up. They were silent for too long, or another node has their address.
+    /// Voters and learners that should be replaced. They were silent for too long, or another node has their address.
     pub(in crate::replica) lost: &'a BTreeSet<NodeId>,
     /// Members that are present and are neither voters nor learners. In a large cluster, a selection of them.
     pub(in crate::replica) candidates: &'a BTreeSet<NodeId>,
@@ -71,7 +71,7 @@ pub(in crate::replica) struct PolicyView<'a> {
     pub(in crate::replica) promoted: &'a BTreeSet<NodeId>,
     /// Learners that have kept up for long enough to replace a healthy voter.
     pub(in crate::replica) stable: &'a BTreeSet<NodeId>,
-    /// Nodes that were given up lately although they had a link, for example because of their disk.
+    /// Nodes that were lost lately although they had a link, for example because of their disk.
     pub(in crate::replica) unreliable: &'a BTreeSet<NodeId>,
 }
 
@@ -122,9 +122,11 @@ pub(in crate::replica) enum NextChange {
 
 /// Returns the next step towards the roster.
 pub(in crate::replica) fn next(view: &PolicyView<'_>) -> NextChange {
-    let seats = Seats::of(view);
-    let voters = seats.voters(view);
-    let learners = seats.learners(view, &voters);
+    let plan = VotePlan::of(view);
+    let voters = plan.voters(view);
+    let learners = plan.learners(view, &voters);
+
+    // Change the voters if the plan calls for it, and both the old and the new voters have a majority.
     let moves_votes = voters != *view.voters;
     if moves_votes && has_majority(view, view.voters) && has_majority(view, &voters) {
         // If no present voter keeps its vote, there is no transfer target, and the leader leaves last.
@@ -136,12 +138,15 @@ pub(in crate::replica) fn next(view: &PolicyView<'_>) -> NextChange {
             NextChange::Change { voters, learners }
         };
     }
-    // The learners may change in the meantime.
-    let learners = if moves_votes { seats.learners(view, view.voters) } else { learners };
+
+    // The voters stay for now, but the learners may change in the meantime.
+    let learners = if moves_votes { plan.learners(view, view.voters) } else { learners };
     if learners != *view.learners && has_majority(view, view.voters) {
         return NextChange::Change { voters: view.voters.clone(), learners };
     }
-    match seats.why_stuck(view, moves_votes) {
+
+    // No change is possible. Tell the operator why, unless none is needed.
+    match plan.why_stuck(view, moves_votes) {
         Some(obstacle) => NextChange::Wait(obstacle),
         None => NextChange::Nothing,
     }
@@ -153,7 +158,7 @@ pub(in crate::replica) fn has_majority(view: &PolicyView<'_>, voters: &BTreeSet<
 }
 
 /// The voters that stay, the vacancies, and the nodes that can fill them.
-struct Seats {
+struct VotePlan {
     /// Voters that keep their votes.
     staying: BTreeSet<NodeId>,
     /// The number of vacancies.
@@ -166,27 +171,32 @@ struct Seats {
     recruited: BTreeSet<NodeId>,
 }
 
-impl Seats {
+impl VotePlan {
+    /// Decides which voters stay, and chooses the nodes for the vacancies.
     fn of(view: &PolicyView<'_>) -> Self {
         let roster = view.roster;
         let staying: BTreeSet<NodeId> = view.voters.iter().copied().filter(|node| !view.must_not_vote(*node)).collect();
         let vacancies = usize::from(roster.target).saturating_sub(staying.len());
+
+        // Even a complete and healthy set of voters may be improved, for example by spreading it over more zones.
         if vacancies == 0
             && staying == *view.voters
             && let Some(better) = choice::better_voters(view)
         {
             return Self::moving_to(view, &better);
         }
+
+        // Sort the chosen nodes by how far they have come: member, learner, or learner that is ready to vote.
         let (learners, recruited): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             choice::choose_for_vacancies(view, &staying, vacancies)
                 .into_iter()
                 .partition(|node| view.learners.contains(node));
         let (ready, catching_up) = learners.into_iter().partition(|node| is_ready(view, *node));
-        let mut seats = Self { staying, vacancies, ready, catching_up, recruited };
-        if seats.waits_for_another_learner(view) {
-            seats.catching_up.append(&mut seats.ready);
+        let mut plan = Self { staying, vacancies, ready, catching_up, recruited };
+        if plan.waits_for_another_learner(view) {
+            plan.catching_up.append(&mut plan.ready);
         }
-        seats
+        plan
     }
 
     /// Returns the next stage of a move from healthy voters to better ones. No voter leaves before all new ones are
@@ -206,10 +216,12 @@ impl Seats {
         Self { staying: view.voters.clone(), vacancies: 0, ready: empty(), catching_up, recruited }
     }
 
-    /// Returns true if the ready learners should wait for another one. Two voters need both for a majority, and four
-    /// need three. So an even number is not worth a change while one more learner is coming. If more than two voters
-    /// are wanted, the second one is added alone only if an operator named it. If the second voter lost its disk, the
-    /// first one would never have a majority again, whereas a single voter needs no other node.
+    /// Returns true if the ready learners should wait for another one. There are two reasons:
+    ///
+    /// * Two voters need both for a majority, and four need three, so an even number tolerates no more failures than
+    ///   the odd number below it. It is not worth a change while one more learner is coming.
+    /// * Two voters are worse than one: if the second lost its disk, the first would never have a majority again. So if
+    ///   more than two are wanted, the second voter is added alone only if an operator has named it.
     fn waits_for_another_learner(&self, view: &PolicyView<'_>) -> bool {
         let new_voter_count = self.staying.len() + self.ready.len();
         // The cluster only gains voters: none leaves, and at least one is ready to join.
@@ -224,10 +236,14 @@ impl Seats {
     /// Returns the voters after the next change.
     fn voters(&self, view: &PolicyView<'_>) -> BTreeSet<NodeId> {
         let mut voters: BTreeSet<NodeId> = self.staying.union(&self.ready).copied().collect();
-        // The leaving voters that no ready learner replaces in this step. As many of them as the target allows keep
-        // their votes for the time being.
-        let leaving_later = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
-        let mut unfilled = usize::from(view.roster.target).saturating_sub(voters.len()).min(leaving_later);
+
+        // Suppose that two of five voters must leave, and only one learner is ready. One of the two is then not
+        // replaced in this step, and may keep its vote for the time being. `unreplaced` is the number of such voters,
+        // and `may_stay` is the part of them that fits within the wanted number of voters.
+        let unreplaced = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
+        let mut may_stay = usize::from(view.roster.target).saturating_sub(voters.len()).min(unreplaced);
+
+        // Choose the voters that stay for now.
         let is_another_coming = !self.catching_up.is_empty() || !self.recruited.is_empty();
         let excluded = |node: &NodeId| view.roster.excluded.contains(node);
         let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
@@ -236,9 +252,9 @@ impl Seats {
         for node in leaving {
             // Without a successor, a lost voter keeps its vote, because it may return. So does a barred one, because
             // the quorum may need it. An excluded one leaves.
-            if unfilled > 0 && (is_another_coming || !excluded(&node)) {
+            if may_stay > 0 && (is_another_coming || !excluded(&node)) {
                 voters.insert(node);
-                unfilled -= 1;
+                may_stay -= 1;
             }
         }
         // The last voters never leave without a successor.

@@ -4,15 +4,23 @@
 //! announces each change with a `Hello`. `offer` assembles the offer from fields of the worker. `lend` and the
 //! `review_…` methods recompute these fields, and call `announce_offer` if one has changed.
 //!
+//! # Waiting parents
+//!
 //! Most changes come from waiting handlers. Suppose that all four slots of a worker have a handler that waits for a
 //! child task. The children could never run, so each such *parent* lends its slot and its CPUs, and the offer grows to
-//! eight slots. These slots must not admit four more parents. So a loan is *bounded* at first: the slot goes only to
-//! tasks of another depth, that is, another level of nesting. A parent cannot lend its memory or its devices, and a
-//! task that has any is a *resource holder*.
+//! eight slots. `attempts.loans` tracks these loans. The offer protects the children in two ways:
 //!
-//! An *allocation* is the resources and GPUs that one attempt holds. To *prefetch* is to accept attempts beyond the
-//! slots. In clusters of older versions, external workers have no sessions of their own, and each adds a *share* of
-//! slots and task types to its node's offer.
+//! * The lent slots must not admit four more parents. So a loan is *bounded* at first: the slot goes only to tasks of
+//!   another *depth*, that is, another level of nesting. `lend` announces this in the field `nesting`.
+//! * A parent cannot lend its memory or its devices. A task that has any is a *resource holder*. If waiting holders
+//!   took all the memory, their children could not start. So the master needs further facts to decide whether to admit
+//!   another holder. `review_resource_holders` announces them in the field `keeper_room`.
+//!
+//! # Other terms
+//!
+//! An *allocation* is the resources and GPUs that one attempt holds. *Shares* exist only in clusters of older versions,
+//! in which external workers have no sessions of their own. Each of them then adds its slots and task types, its share,
+//! to its node's offer.
 
 use std::time::Duration;
 
@@ -31,6 +39,7 @@ impl Worker {
 
         // Add the lent slots and the shares. A worker that is ending offers no slots.
         if offer.slots > 0 {
+            // Only a worker with slots of its own offers lent ones.
             offer.slots = offer.slots.saturating_add(self.lent);
         }
         Share::add_all(self.shares(), &mut offer);
@@ -78,7 +87,7 @@ impl Worker {
         }
     }
 
-    /// Takes only the tasks that waiting parents may need, from here on.
+    /// Prepares the worker for its end: from here on, it takes only the tasks that its waiting parents may need.
     pub(in crate::worker) fn close(&mut self, now: Nanos) {
         self.is_closed = true;
         self.announce_offer(now);
@@ -103,6 +112,7 @@ impl Worker {
     pub(super) fn lend(&mut self, now: Nanos) {
         let lent = self.attempts.loans.lent();
         if lent > 0 {
+            // A loan affects how many attempts the worker accepts beyond its slots.
             self.prefetch.on_loan(now);
         }
 
@@ -116,8 +126,8 @@ impl Worker {
         // slots and three bounded loans allow seven attempts, but at most four of any one depth.
         let per_depth = slots - self.attempts.loans.bounded();
         let nesting = self.min_depth().map(|min_depth| Nesting { slots, per_depth, min_depth });
-        let nesting =
-            nesting.filter(|it| self.config.offer.slots > 0 && (per_depth < slots || it.min_depth > Depth::TOP));
+        let restricts_depths = |it: &Nesting| per_depth < slots || it.min_depth > Depth::TOP;
+        let nesting = nesting.filter(|it| self.config.offer.slots > 0 && restricts_depths(it));
 
         if (self.lent, self.nesting) != (lent, nesting) {
             (self.lent, self.nesting) = (lent, nesting);
@@ -137,6 +147,7 @@ impl Worker {
         {
             return;
         }
+
         // `sum` adds up the allocations that it selects by the fence and the session of their attempts.
         let of_parents =
             self.allocations.sum(|fence, _| self.attempts.loans.is_lent(fence) && !is_on(Bug::LendsNoProcessors));
@@ -162,31 +173,37 @@ impl Worker {
         }
     }
 
-    /// Announces a change of `KeeperRoom`, the capacity for resource holders. The offer has it only while a resource
-    /// holder waits for a task. The master then admits another one only if resources remain for their children (M14).
+    /// Recomputes `keeper_room`, the worker's capacity for resource holders, and announces a change. The offer has this
+    /// field only while a resource holder waits for a task. The master then admits another holder only if resources
+    /// remain for their children (M14).
     pub(super) fn review_resource_holders(&mut self, now: Nanos) {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;
         }
+
+        // List the running resource holders by their fencing tokens.
         let (loans, running) = (&self.attempts.loans, self.attempts.running());
         let resource_holders = Vec::from_iter(
             self.allocations.resource_holders().map(|(fence, _)| fence).filter(|it| running.contains_key(it)),
         );
 
-        // Split the resource holders that lend their slots. The `others` have never waited for a task, so their slots
-        // and CPUs may go to any task. Each item is the fence of an attempt with its CPUs.
+        // Among the holders that lend their slots, separate the parents from those that wait for something other than a
+        // task. The latter need no children to run, so their slots and CPUs may go to any task. Each item is the
+        // fencing token of an attempt with its CPUs.
         let lenders = self.allocations.resource_holders().filter(|&(fence, _)| loans.is_lent(fence));
-        let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|&(fence, _)| loans.is_parent(fence));
+        let (parents, non_parents): (Vec<_>, Vec<_>) = lenders.partition(|&(fence, _)| loans.is_parent(fence));
         let deepest = parents.iter().map(|(fence, _)| running[fence].depth).max();
 
-        // A parent may be waiting for the very task that the master holds back. So `stall` measures how long the
-        // resource holders have waited since one of them last started or ended. After a long wait, `stalled` and
+        // A parent may be waiting for the very task that the master holds back. So the timer `stall` measures how long
+        // the resource holders have waited since one of them last started or ended. After a long wait, `stalled` and
         // `is_overdue` let the master use the resources that it keeps free for their children.
         self.attempts.loans.stall.follow(now, resource_holders, deepest.is_some());
+
+        // Without a waiting parent among the holders, `deepest` is `None`, and the offer has no `keeper_room`.
         let room = deepest.map(|deepest| KeeperRoom {
             deepest,
-            slots: self.slots_with(others.len() as u32),
-            cpus: others.iter().map(|&(_, cpus)| cpus).fold(self.config.offer.resources.cpus, u64::saturating_add),
+            slots: self.slots_with(non_parents.len() as u32),
+            cpus: non_parents.iter().map(|&(_, cpus)| cpus).fold(self.config.offer.resources.cpus, u64::saturating_add),
             stalled: self.attempts.loans.stall.count(),
             is_overdue: self.attempts.loans.stall.is_overdue(),
         });
@@ -204,8 +221,9 @@ impl Worker {
         self.allocations.find(asked, gpus, capacity, &self.config.gpu_ids)
     }
 
-    /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
-    /// until a moment ago, or for the extra slot of a hook (M13).
+    /// Returns true if the worker can hold one more attempt. The bound is generous, because the master may have granted
+    /// the attempt as a prefetched one, for a slot that was lent until a moment ago, or for the extra slot that failure
+    /// hooks have (M13).
     pub(super) fn has_room(&self, delivery: Delivery, depth: Depth) -> bool {
         let may_be_prefetched =
             delivery == Delivery::AtLeastOnce || state::mutants::is_on(state::mutants::Bug::PrefetchesAtMostOnce);

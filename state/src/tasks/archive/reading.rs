@@ -63,7 +63,7 @@ pub(super) struct ArchiveReader<'a> {
     pub(super) children: BTreeSet<TaskId>,
     /// The loaded tasks whose retention period has passed.
     past_keep: BTreeSet<TaskId>,
-    /// The last task that was found to be lost.
+    /// The task of the last read from a file, if that task is lost.
     lost: Option<TaskId>,
     /// The size of the frames that were read.
     bytes: usize,
@@ -120,31 +120,37 @@ impl ArchiveRead {
         if let Some(listing) = ArchiveListing::of(&self.query) {
             return listing.answer(&mut reader);
         }
-        let mut loaded = 0;
+
+        // Load the named tasks into the copy, one after the other. `handled` counts the tasks that the answer can
+        // cover, including those that needed no loading.
+        let mut handled = 0;
         for task in self.state.tasks.named_by(&self.query) {
             // If a task cannot be read after others were loaded, the answer ends before it. The client then asks again
             // from that task, and gets the error.
             match reader.load(task, |_| true) {
-                Err(unavailable) if loaded == 0 => return Err(unavailable),
+                Err(unavailable) if handled == 0 => return Err(unavailable),
                 Err(_) => break,
-                // A lost task is treated in the same way, unless the query asks for a summary, which omits it.
+                // `load` has set `lost` if this task has no intact copy. Again, the answer ends before it, or is a
+                // refusal if it is the first task. A query for summaries simply omits it.
                 Ok(_) if reader.lost == Some(task) && !is_summary(&self.query) => {
-                    if loaded > 0 {
+                    if handled > 0 {
                         break;
                     }
                     let refusal = Refusal { number: task.0, ..Refusal::new(RefusalCode::RESULT_LOST) };
                     return Ok(Answer::Refused(refusal.into()));
                 }
-                Ok(_) => loaded += 1,
+                Ok(_) => handled += 1,
             }
             if reader.has_read_enough() {
                 break;
             }
         }
+
+        // Run the ordinary query on the copy.
         let mut query = self.query.clone();
         if let Query::Details(tasks, _) | Query::Describe { tasks, .. } = &mut query {
             // The query is shortened to the tasks that were handled above.
-            tasks.truncate(loaded);
+            tasks.truncate(handled);
         }
         let answer = reader.state.query(&query);
         Ok(reader.with_archive_facts(answer))
@@ -261,8 +267,9 @@ impl Tasks {
             }
             Query::Steps(query) | Query::NewSteps(query, _) => (Some(query.task), &[]),
             Query::Details(tasks, _) | Query::Describe { tasks, .. } => (None, tasks),
-            // A key leads to its holder, or to the newest task or replay that was submitted with it. `NewestWithKey`
-            // needs the holder only if it is archived.
+            // `TaskWithKey` means the task that holds the key, or else the newest task or replay that was submitted
+            // with it. `NewestWithKey` means the latter. But `newest_with_key` finds only tasks in memory, so an
+            // archived holder is loaded first.
             Query::TaskWithKey(key) => (holder(key).or_else(|| self.newest_with_key(key)), &[]),
             Query::NewestWithKey(key) => {
                 (holder(key).filter(|task| self.is_archived(*task)).or_else(|| self.newest_with_key(key)), &[])

@@ -51,9 +51,12 @@ pub struct Nesting {
     pub min_depth: Depth,
 }
 
-/// The capacity of a worker for resource holders, which are tasks that would keep resources, such as a GPU, while they
-/// wait for other tasks (M14). The master needs it so that waiting parents do not take all the resources that their
-/// children need. The stored name calls them `keepers`.
+/// The part of a worker's offer that concerns *resource holders*: tasks with resources that they keep while they wait
+/// for other tasks, such as a GPU (M14). The name calls them `keepers`.
+///
+/// Suppose that a worker has two GPUs, and a parent with one of them waits for a child that needs a GPU, too. If the
+/// master gave the other GPU to a second such parent, neither child could ever start. So it keeps resources free for
+/// the children, and needs these facts for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeeperRoom {
     /// The greatest depth of a resource holder that waits for tasks.
@@ -62,8 +65,9 @@ pub struct KeeperRoom {
     pub slots: u32,
     /// Its CPUs, including the CPUs that resource holders lend to any task.
     pub cpus: u64,
-    /// The number of resource holders, if none has started or ended for a long time. The master may learn of a change
-    /// before it gets the next offer.
+    /// Set during a *stall*, in which no resource holder has started or ended for a long time, so that the master
+    /// relaxes its rule. The value is the number of resource holders. It lets the master notice that the stall has
+    /// ended before it gets the next offer.
     pub stalled: Option<u32>,
     /// True if the stall has lasted so long that resource holders lend their slots and CPUs to tasks of their own
     /// depth, too.
@@ -137,6 +141,7 @@ impl Tasks {
     /// Sets the depth of a new task from the parent in its options, or removes that parent if it is unknown. A task
     /// without a submitter inherits its parent's.
     pub(in crate::tasks) fn inherit_depth(&self, kind: &str, options: &mut PackedOptions) {
+        // A task with neither a parent nor a depth needs no change. A depth that a client has sent is overwritten.
         if options.parent().is_some() || options.depth() != Depth::TOP {
             let known = options.parent().and_then(|parent| Some((parent, self.depth_below(parent, kind)?)));
             let (parent, depth) = known.unzip();
@@ -170,8 +175,10 @@ impl Tasks {
             self.records.get(&parent.task)
         });
         let recurs = ancestors.clone().take(CYCLE_MAX).any(|stored| stored.record().spec().kind == kind);
-        // Start from the capped depth, and add one for each ancestor below the nearest finished one. The result never
-        // exceeds the uncapped depth.
+
+        // Only the finished part of the chain is capped. So start from the cap, and add one for each unfinished
+        // ancestor, from the parent up to the nearest finished one. `take` keeps the result from exceeding the uncapped
+        // depth.
         let capped = depth.0.min(if recurs { ENDED_RECURRING_MAX } else { ENDED_MAX });
         let unfinished = ancestors.take(usize::from(depth.0 - capped)).take_while(|stored| !stored.stage().is_final());
         Some(unfinished.fold(Depth(capped), |depth, _| depth.below()))

@@ -4,10 +4,15 @@
 //! finished task records its **successor**: its replay, its retry, or a new task of the same kind that reuses its freed
 //! idempotency key. So a second replay of t1 creates no further task.
 //!
-//! The records of a lineage may be removed in any order. If t5 is removed, t1 is linked to t9. If t9 is removed as
-//! well, t1 normally keeps that link, or it could be replayed and repeat the work. Only if t5 and t9 were both
-//! cancelled without any effect does the link end. To decide this, a link has a `Trace`, a summary of the removed
-//! tasks.
+//! The records of a lineage may be removed in any order, which `forget` handles:
+//!
+//! * If t5 is removed, t1 is linked to t9.
+//! * If t9 is removed as well, t1 normally keeps its link to the missing t9. Otherwise t1 could be replayed again, and
+//!   would repeat work that has been done.
+//! * But if t5 and t9 were both cancelled without any effect, the link ends, and t1 can be replayed again.
+//!
+//! The last case depends on records that are gone. So each link has a `Trace`, which remembers what the removed tasks
+//! may have done.
 //!
 //! Only one task can *hold* an idempotency key. A replay does not hold the key of its original, but users must still
 //! find it by that key, so it gets an *alias*.
@@ -49,8 +54,8 @@ pub(crate) struct Successor {
     trace: Trace,
 }
 
-/// A summary of the later tasks whose records were removed from a lineage. If there are several, the greatest variant
-/// counts.
+/// A summary of the later tasks whose records were removed from a lineage. If several were removed, the variant that is
+/// listed last applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Trace {
     /// No record was removed, or only records of tasks that were cancelled without any effect.
@@ -93,7 +98,8 @@ impl Lineages {
         let task = record.id();
         let next = self.unlink(task);
         let Some(&predecessor) = self.predecessors.get(&task) else { return };
-        // The link from the predecessor keeps a summary of the removed task.
+
+        // Summarise the removed task, for the link from its predecessor.
         let removed_trace = match record.state().stage() {
             TaskStage::Done if next.is_none() => Trace::Done,
             // Without a link, the predecessor can be replayed again. That is safe only if the cancelled task had no
@@ -160,6 +166,7 @@ impl Tasks {
     /// Returns the last task of a lineage, and its stage if that is known.
     pub(in crate::tasks) fn last_of_lineage(&self, task: TaskId) -> (TaskId, Option<TaskStage>) {
         let last = self.lineages.on_from(task).last().unwrap_or(task);
+        // If the last task has no record any more, the link to it still knows whether it was done.
         let trace =
             self.lineages.predecessors.get(&last).map(|predecessor| self.lineages.successors[predecessor].trace);
         (last, if trace == Some(Trace::Done) { Some(TaskStage::Done) } else { self.stage(last) })
@@ -173,7 +180,9 @@ impl Tasks {
             (**found == *key).then_some(task)
         };
         let holder = self.records.once_keys().get(key).filter(|task| self.records.contains_key(*task));
-        // Before cluster version 10, an alias counts only if no task holds the key. That version adds
+
+        // Usually, the tasks with an alias belong to the holder's lineage, so following that lineage finds the newest
+        // task. Before cluster version 10, an alias therefore counts only if no task holds the key. That version adds
         // signal-with-start (W24), whose task may be younger than the holder without being its successor. So both
         // lineages are followed, and the newest task wins.
         let alias = aliased().filter(|_| holder.is_none() || self.version >= Version::V10);

@@ -4,21 +4,25 @@
 //! the prefix. This file keeps the sum for each prefix up to date as records change. It also lists the finished records
 //! by prefix, so that the state can choose which of them to archive or evict.
 //!
-//! A record that can be evicted, because a client has acknowledged its outcome or it is only retained for replay, does
-//! not count against its prefix. It is evicted only when the whole cluster is short of memory, and would otherwise use
-//! up its team's quota until then. Acknowledged results that could move to the archive have a separate sum, because
-//! they cannot be evicted while they wait for that.
+//! Follow a task of the type `photos/resize`:
 //!
-//! A record's *weight* is the number of bytes with which it counts. *Results* are the done and cancelled records of a
-//! prefix that are worth archiving. `sum_of` looks up where a record belongs, and `PrefixSum::resize` updates that:
+//! 1. While it waits and runs, its record counts in the `sums` of `photos/`.
+//! 2. When it is done, it still counts there. If it is worth moving to the archive, it is called a *result*, and is
+//!    also listed in `results`.
+//! 3. When a client *acknowledges* that it has the outcome, the record may be evicted. That happens only when the whole
+//!    cluster is short of memory, and the record should not use up its team's quota until then. So it leaves `sums`. A
+//!    result moves to `acknowledged_sums` instead, because it cannot be evicted while it waits for the archive.
+//!
+//! `sum_of` looks up where a record belongs, by the following table. `PrefixSum::resize` then updates these places with
+//! the record's size in bytes, its *weight*.
 //!
 //! | record | counts in | is listed in |
 //! |---|---|---|
 //! | a result that is not acknowledged | `sums` | `results` |
 //! | any other record of a prefix that cannot be evicted | `sums` | |
-//! | an acknowledged result | `acknowledged_sums` | `results`, `acknowledged_results` |
-//! | any other acknowledged record that is done or cancelled | | `acknowledged_results` |
-//! | an acknowledged dead task, or a record that is retained for replay | | `dead` |
+//! | an acknowledged result | `acknowledged_sums` | `results`, `evictable_done` |
+//! | any other acknowledged record that is done or cancelled | | `evictable_done` |
+//! | an acknowledged dead task, or a record that is retained for replay | | `evictable_dead` |
 
 use std::sync::Arc;
 
@@ -42,11 +46,11 @@ pub(super) struct PrefixSizes {
     evictable: OrdSet<TaskId>,
     /// The records of these prefixes that could move to the archive.
     results: RecordsByPrefix,
-    /// The done and cancelled tasks among `evictable`. Here and in `dead`, the records without a prefix have the index
-    /// after the last prefix.
-    acknowledged_results: RecordsByPrefix,
+    /// The done and cancelled tasks among `evictable`. Here and in `evictable_dead`, the records without a prefix have
+    /// the index after the last prefix.
+    evictable_done: RecordsByPrefix,
     /// The dead tasks among `evictable`, and all records that are retained for replay.
-    dead: RecordsByPrefix,
+    evictable_dead: RecordsByPrefix,
 }
 
 /// Some finished records with their sizes (weights), by the index of their prefix in the list of quotas, and in the
@@ -99,19 +103,25 @@ impl Record {
 }
 
 impl PrefixSizes {
-    /// Returns the sums in which a record counts.
+    /// Returns the sum and the lists in which a record counts, according to the table at the top of this file.
     pub(super) fn sum_of(&mut self, record: &Record) -> PrefixSum<'_> {
         if self.sums.is_empty() {
             return PrefixSum::default();
         }
-        let (kind, prefixes) = (&record.spec().kind, self.sums.len());
+
+        // Find the record's prefix. The records without one are listed under the index after the last prefix. An
+        // unfinished task has no expiry, and so is in no list.
+        let (kind, no_prefix_index) = (&record.spec().kind, self.sums.len());
         let index = self.sums.index_of(kind);
-        // An unfinished task has no expiry, and so is in no list.
-        let position = record.expires_at().map(|end| (index.unwrap_or(prefixes), end, record.id()));
+        let position = record.expires_at().map(|end| (index.unwrap_or(no_prefix_index), end, record.id()));
+
+        // The last row of the table.
         let (is_dead, is_acknowledged) = (record.state().stage().is_dead(), self.evictable.contains(&record.id()));
         if record.options.is_retained_for_replay() || (is_dead && is_acknowledged) {
-            return PrefixSum { sum: None, lists: [Some(&mut self.dead), None], position };
+            return PrefixSum { sum: None, lists: [Some(&mut self.evictable_dead), None], position };
         }
+
+        // The other rows.
         let is_result = index.is_some() && record.is_worth_archiving();
         // An acknowledged record counts only if it could move to the archive, and then in the separate sum.
         let sum = match (is_acknowledged, is_result) {
@@ -119,7 +129,7 @@ impl PrefixSizes {
             (true, true) => self.acknowledged_sums.get_mut(kind),
             _ => None,
         };
-        let lists = [is_result.then_some(&mut self.results), is_acknowledged.then_some(&mut self.acknowledged_results)];
+        let lists = [is_result.then_some(&mut self.results), is_acknowledged.then_some(&mut self.evictable_done)];
         PrefixSum { sum, lists, position }
     }
 
@@ -137,8 +147,8 @@ impl PrefixSizes {
     }
 }
 
-/// The sum and the lists in which one record counts. They are looked up before the record is packed, while its fields
-/// are readable, and updated afterwards, when its packed size is known.
+/// The sum and the lists in which one record counts. They are looked up before the record is packed (encoded to save
+/// memory), while its fields are readable, and updated afterwards, when its packed size is known.
 #[derive(Default)]
 pub(super) struct PrefixSum<'a> {
     sum: Option<&'a mut u64>,
@@ -160,6 +170,7 @@ impl PrefixSum<'_> {
 }
 
 impl Records {
+    /// Returns, for each prefix, the size of the records that count against its quota.
     pub(in crate::tasks) fn by_prefix(&self) -> &PrefixBytes {
         &self.prefixes.sums
     }
@@ -176,12 +187,12 @@ impl Records {
 
     /// Returns the acknowledged tasks that are done or cancelled, if any prefix has a quota.
     pub(in crate::tasks) fn evictable_results_by_prefix(&self) -> &RecordsByPrefix {
-        &self.prefixes.acknowledged_results
+        &self.prefixes.evictable_done
     }
 
     /// Returns the acknowledged dead tasks and the records that are retained for replay, if any prefix has a quota.
     pub(in crate::tasks) fn evictable_dead_by_prefix(&self) -> &RecordsByPrefix {
-        &self.prefixes.dead
+        &self.prefixes.evictable_dead
     }
 
     /// Returns the kind of a task, if its record counts for a prefix.
@@ -192,7 +203,7 @@ impl Records {
         (!can_be_evicted && self.prefixes.sums.get(kind).is_some()).then(|| kind.into())
     }
 
-    /// Computes the sums for these prefixes.
+    /// Recomputes all sums and lists, for this list of prefixes with a quota.
     pub(in crate::tasks) fn count_prefixes(
         &mut self,
         prefixes: &PrefixBytes,

@@ -3,6 +3,11 @@
 Suppose that a step of a workflow raises an exception, and the workflow catches it. A later attempt, perhaps in another
 process, skips the step and must catch the same exception. So the exception is stored with the step, and rebuilt.
 
+For ``KeyError("a")``, the form has the class's ``name`` (``builtins:KeyError``), the ``classes`` from it up to
+``BaseException``, its ``text``, its ``args`` and its ``attributes``, which include its causes. Each argument or
+attribute is a *part*: ``{"value": …}``, or ``{"error": …}`` or ``{"errors": […]}`` if it holds further exceptions.
+``dump_error`` writes the form, and ``load_error`` reads it.
+
 Like the decoding of values, this only looks up classes in modules that are already imported, and runs no ``__init__``.
 A class that has moved is found by its qualified name. A class that cannot be found or instantiated gets a *stand-in*: a
 new class of the same name, derived from its nearest usable base.
@@ -82,7 +87,7 @@ class Detached:
 
 
 def _encode_error(error: BaseException, depth: int, part_max: int) -> dict[str, Any]:
-    """Return the JSON form of an error. A *part* is one of its arguments, attributes or causes."""
+    """Return the JSON form of an error, with nested errors up to ``depth`` and parts up to ``part_max`` characters."""
 
     def part(value: Any) -> dict[str, Any] | None:
         if isinstance(value, BaseException):
@@ -118,6 +123,7 @@ def _check_classes(form: dict[str, Any]) -> None:
     own = form["classes"][0]
     if find_class(own) is None and is_imported(own):
         raise ValueError(f"the class `{own}` does not exist")
+    # This is called only for its error, in case the class has moved to an uncertain place.
     _class_named(own, form["classes"])
     if any(name.endswith(":BaseExceptionGroup") for name in form["classes"]):
         for member in (it for part in form["args"] for it in part.get("errors", ())):
@@ -125,7 +131,10 @@ def _check_classes(form: dict[str, Any]) -> None:
 
 
 def _class_named(name: str, stored: list[str]) -> type | None:
-    """Return one of the ``stored`` classes of an error. Raises :class:`ValueError` if its new module is uncertain."""
+    """Find the class ``name``, one of the ``stored`` classes of an error, even if it has moved to another module.
+
+    Returns ``None`` if there is none. Raises :class:`ValueError` if it may have moved, but no single class fits.
+    """
     if found := find_class(name):
         return found
     # A class counts as moved only if its old module is not imported. The other stored classes are no candidates,
@@ -133,7 +142,9 @@ def _class_named(name: str, stored: list[str]) -> type | None:
     moved = [] if is_imported(name) else [cls for cls in moved_errors(name) if name_of(cls) not in stored]
     if not moved:
         return None
-    # A replacement for the first class must derive from all the stored bases that this process can find.
+
+    # A replacement for the error's own class, which is the first, must derive from all the stored bases that this
+    # process can find.
     bases = [*filter(None, map(find_class, stored[1:]))] if name == stored[0] else []
     fitting = [cls for cls in moved if all(issubclass(cls, base) for base in bases)]
     module, _, path = name.partition(":")
@@ -153,6 +164,8 @@ def _decode_error(form: dict[str, Any]) -> BaseException:
         if _is_attribute(name) or name in _CAUSES:
             with suppress(ValueError):
                 attributes[name] = _decode_part(part)
+
+    # Try the error's own class and then its bases, until one can be found and instantiated.
     for name in form["classes"]:
         cls = _class_named(name, form["classes"])
         if cls is None or BaseException not in cls.__mro__:
@@ -171,6 +184,8 @@ def _decode_error(form: dict[str, Any]) -> BaseException:
 def _decode_part(part: dict[str, Any]) -> Any:
     if "errors" in part:
         return [*map(_decode_error, part["errors"])]
+    # `from_json` decodes special types only if it finds `TAG` in the JSON text. That text is not at hand here, so the
+    # tag itself is passed.
     return _decode_error(part["error"]) if "error" in part else from_json(part["value"], TAG.encode())
 
 

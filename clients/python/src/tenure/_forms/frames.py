@@ -1,13 +1,15 @@
-"""The form of a ``DataFrame`` or a ``Series`` of pandas: its axes, and each column as numpy arrays with its dtype.
+"""The *form*, or encoding, of a ``DataFrame`` or a ``Series`` of pandas, for a task's input or result.
 
-A column or an index is encoded as a list that begins with its kind, such as ``["category", codes, categories,
-is_ordered]``. The JSON contains every value, so a short message cannot make the decoder allocate much memory. The
-exception is a range, which is allowed only as an *axis*, the labels of the rows or of the columns. Only decoding
-imports pandas.
+``form_of`` encodes a table as its two *axes*, the labels of the rows and of the columns, and its columns. A column or
+an index becomes a list that begins with its kind, such as ``["category", codes, categories, is_ordered]``. These lists
+may contain numpy arrays, which the caller encodes further. ``cell`` wraps the scalars in a name or an attribute, so
+that they keep their classes.
 
-A *form* is the encoding of a value. Each function that ends in ``_form`` encodes one part of a table, and most have a
-decoder of the same name without that ending. ``cell`` wraps the scalars in a name or an attribute, so that they keep
-their classes.
+Each function that ends in ``_form`` encodes one part of a table, and most have a decoder of the same name without that
+ending. ``DECODERS`` lists the entry points for decoding. Only decoding loads pandas if it is not loaded yet.
+
+The JSON contains every value, so a short message cannot make the decoder allocate much memory. The exception is a
+range, which is therefore allowed only as an axis, and only up to a maximum length.
 """
 
 from __future__ import annotations
@@ -74,7 +76,16 @@ def _values_form(values: Any) -> list[Any]:
 
 
 def _values(form: list[Any]) -> Any:
-    """Return a numpy array or an array of pandas."""
+    """Decode a column, and return a numpy array or an array of pandas. The forms are:
+
+    * ``["numpy", array]``
+    * ``["category", codes, categories, is_ordered]``
+    * ``["zoned", dates_in_utc, zone]``
+    * ``["string", items, storage, has_na]``
+    * ``["period", ordinals, frequency]``
+    * ``["interval", left, right, closed]``
+    * ``["nullable", values, is_missing]``
+    """
     import pandas
 
     kind, first, *parts = _checked_list(form)
@@ -119,6 +130,7 @@ def _strings(items: list[Any], storage: str, has_na: bool) -> Any:
 
 
 def _axis_form(index: Any) -> list[Any]:
+    """Return ``["range", [start, stop, step], name]`` for a range, and otherwise the form of the index."""
     if isinstance(index, sys.modules["pandas"].RangeIndex):
         return ["range", [int(index.start), int(index.stop), int(index.step)], cell(index.name)]
     return _index_form(index)
@@ -135,6 +147,7 @@ def _axis(form: list[Any]) -> Any:
 
 
 def _index_form(index: Any) -> list[Any]:
+    """Return ``["levels", levels, codes, names]`` for a ``MultiIndex``, else ``["flat", values, name, frequency]``."""
     import pandas
 
     if isinstance(index, pandas.MultiIndex):
@@ -187,6 +200,7 @@ def _spellings(frequency: str) -> list[str]:
 
 
 def _zone_form(zone: tzinfo) -> list[Any]:
+    """Return ``["zoneinfo", key]``, ``["pytz", name]``, or ``["offset", offset]`` with a custom name if it has one."""
     if isinstance(zone, ZoneInfo) and zone.key:
         return ["zoneinfo", zone.key]
     if type(zone) is timezone:
@@ -235,6 +249,7 @@ def _frame(parts: dict[str, Any]) -> Any:
     import pandas
 
     index, names = _axis(parts["index"]), _axis(parts["columns"])
+    # Build the table with numbers as labels, and set the real labels afterwards, because they may be repeated.
     columns = {place: _column(form, len(index)) for place, form in enumerate(_checked_list(parts["values"]))}
     frame = pandas.DataFrame(columns, index=pandas.RangeIndex(len(index)))
     frame.columns = names
@@ -256,6 +271,7 @@ def _with_metadata(table: Any, index: Any, parts: dict[str, Any]) -> Any:
 
 
 def _checked_1d(array: Any, kind: str | None = None) -> Any:
+    """Return the array if it has one dimension and, if ``kind`` is given, a dtype with this letter of numpy."""
     import numpy
 
     if type(array) is not numpy.ndarray or array.ndim != 1 or kind not in (None, array.dtype.kind):

@@ -8,9 +8,10 @@ message loop is in the base class ``Runner``, which calls the methods that are o
 application's start hooks, ``receive`` and ``handle`` for the supervisor's messages, and ``end`` with the outcome of
 each attempt. A ``Job`` is one running attempt, and is unrelated to the cluster's jobs.
 
-A child for attempts with resources has a *mark*: a number that the programs which it starts inherit (see
-``_processes/marks.py``). During an attempt with GPUs, new programs get ``mark + 1``. So the child can tell afterwards
-whether that attempt has left programs running, which may still use its GPUs.
+Suppose that an attempt with GPUs starts a program, and returns without waiting for it. That program may still use the
+GPUs when the next attempt gets them. To detect this, a child for attempts with resources has a *mark*: a number that
+the programs which it starts inherit. During an attempt with GPUs, new programs get ``mark + 1`` instead. If ``end``
+still finds a process with that number, the child reports it and exits.
 """
 
 from __future__ import annotations
@@ -121,8 +122,9 @@ class _ProcessRunner(Runner):
         if self._early_messages:
             early_messages, self._early_messages = self._early_messages, []
             return early_messages
-        # Enforce the lease here, too: a frozen supervisor stops no function, and other workers start the same tasks
-        # when the lease has ended.
+
+        # Wait for a message: `select` returns a non-empty list when one has arrived. Meanwhile, enforce the lease here,
+        # too: a frozen supervisor stops no function, and other workers start the same tasks when the lease has ended.
         while self.jobs and not self._selector.select(min(LEASE_CHECK_INTERVAL, self._kill_deadline() - now())):
             # A function may have held the interpreter lock since the `select` above, and a renewal may have arrived
             # meanwhile. So check for messages once more.
@@ -138,6 +140,7 @@ class _ProcessRunner(Runner):
 
         That is the end of the lease. Once it has passed, the shortest ``survive_outage`` of the attempts is added.
         """
+        # `_uplink` has what the supervisor has told this process, such as the latest lease.
         if now() < (until := self._uplink.lease.until):
             return until
         return until + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
@@ -147,16 +150,22 @@ class _ProcessRunner(Runner):
             self._has_gpus = True  # Such an attempt is alone in its process.
             _mark_new_programs(self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
-            # If a step has exceeded its time limit and its code still runs, only the end of this process is sure to
-            # stop that code. `hands_over` tells the other tasks with steps to continue in another process.
-            self._uplink.hands_over |= job.state.ending.error is not None and bool(job.state.steps.running)
+            # Suppose that a step has ended the attempt by exceeding its time limit, but its code still runs. Only the
+            # end of this process is sure to stop that code. So `hands_over` tells the other tasks with steps to
+            # continue in another process.
+            has_runaway_step = job.state.ending.error is not None and bool(job.state.steps.running)
+            self._uplink.hands_over |= has_runaway_step
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         if isinstance(message, Ping):
             self._answer_ping()
         super().handle(message)
 
     def _answer_ping(self) -> None:
-        """Report the attempts that run in threads as alive. The event loop reports the others, unless it is blocked."""
+        """Tell the supervisor which attempts are still able to run.
+
+        The attempts that run in threads are reported immediately. The report for ``async`` attempts is sent by their
+        event loop, so it is missing if that loop is blocked.
+        """
         jobs, loop = self.jobs.copy(), self._loop
         self.channel.send(Alive([fence for fence, job in jobs.items() if job.thread is not None or loop is None]))
         if loop is not None:
@@ -172,7 +181,8 @@ class _ProcessRunner(Runner):
                     target=self._report_and_exit, args=(outcome,), name="tenure-leave", daemon=True
                 ).start()
                 return
-        self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
+        memory_reports = [Memory(_resident_memory())] if self._setup.measures_memory else []
+        self.channel.send(*memory_reports, outcome)
 
     def _report_imports(self) -> None:
         if files := self._imports.new_files():
@@ -191,7 +201,7 @@ class _ProcessRunner(Runner):
     def _interrupt(self, job: Job) -> None:
         """Interrupt a function, and the threads, coroutines and programs that it has started (its *work*).
 
-        If that hits other code, the supervisor ends the process.
+        The interrupt is the exception ``Stopped``. If that hits other code, the supervisor ends the process.
         """
         work = Work.of(job.attempt)
         # The programs are listed before the interrupt, so that those which the function starts to clean up may finish.

@@ -20,8 +20,13 @@ The *record* of a step is a dictionary like the one that a cluster returns. Its 
 * ``of``: the names of the signals and other steps that can end a wait. If a step has ended it, that is its ``winner``.
 * ``end_order``: the position of the step in the order in which the steps have ended.
 * ``is_resting``: true during the delay before the next try of a step's code.
-* ``can_withdraw``: true for a wait for signals that is open, or that has taken a signal. Such a wait is *withdrawn*
-  when the function has stopped awaiting it, and its signal then returns to the ``Inbox``, which has the test's signals.
+* ``due``: the time at which a wait elapses, by the simulated clock.
+* ``can_withdraw``: true for a wait for signals that is open, or that has taken a signal.
+
+Waits for signals need the most care. The test's signals are in the ``Inbox``, and a wait *takes* one from there. But
+the function may have stopped awaiting that wait, for example because another step has ended first. The signal is then
+*unreceived*: no code has seen it. Such a wait is *withdrawn*: its signal returns to the inbox for a later wait, and its
+record looks as if the function had not reached it. If the same wait begins again, it keeps its number and its deadline.
 """
 
 from __future__ import annotations
@@ -105,6 +110,7 @@ class LocalStore:
     # ---- during an attempt, in any thread ----
 
     def read(self) -> Iterable[Record]:
+        """Return all steps, for an attempt that begins."""
         with self._lock:
             return [{**it, "is_unreceived": name in self.round.unreceived} for name, it in self.round.steps.items()]
 
@@ -177,9 +183,10 @@ class LocalStore:
             return f"t{[*self.spawned].index(key) + 1}"
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
-        """Record that the step ``name`` has ended before the ``losers``, which were awaited together with it.
+        """Record the outcome of a *race*, in which the function awaits the first of several steps.
 
-        ``is_open`` is true if a loser may still return to the function. Returns true, because this store keeps losers.
+        The step ``name`` has won, and the ``losers`` are the others. ``is_open`` is true if a loser may still return to
+        the function. The result says whether the store can record losers, which this one can.
         """
         with self._lock:
             step = self.round.steps[name]
@@ -188,7 +195,10 @@ class LocalStore:
             return True
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
-        """Take back a wait for a signal. Unless it ``is_cancelled``, it keeps a signal that code has received."""
+        """Withdraw a wait for a signal, and return its signal to the inbox if it has taken one.
+
+        If the function has already received that signal, the wait stays as it is, unless it ``is_cancelled``.
+        """
         name = record["name"]
         with self._lock:
             step = self.round.steps[name]
@@ -216,7 +226,10 @@ class LocalStore:
             self._now = deadline
 
     def note_received(self) -> None:
-        """Note that the function may have used the signals of all waits: it has continued, or its attempt has ended."""
+        """Count the signals of all finished waits as received, so that only open waits stay in ``unreceived``.
+
+        This is called when the function has continued or its attempt has ended, so that it may have used them.
+        """
         with self._lock:
             steps = self.round.steps
             self.round.unreceived = {it for it in self.round.unreceived if steps[it]["state"] == "pending"}
@@ -228,6 +241,7 @@ class LocalStore:
             number = steps[name]["number"] if name in steps else len(steps) + 1
             check_limit(number, STEPS_MAX, "steps before a `restart`", are_steps=True)
             steps[name] = _record(name, kind, "pending", number=number, attempt=1, began_at=_date())
+            # The function has come to a new step, so it has got past the waits that have ended.
             self.note_received()
         return steps[name]
 
@@ -239,11 +253,14 @@ class LocalStore:
     def _begin_wait(self, name: str, kind: str, end: dict[str, Any]) -> None:
         seconds = _seconds_until(end, self._now)
         check_limit(seconds, WAIT_MAX, f"seconds for the wait `{name}`")
+        # A withdrawn wait that begins again keeps its first deadline.
         due = self.round.timers[name] = self.round.withdrawn.get(name, self._now + seconds)
         self._open(name, kind).update(of=end.get("of", ()), due=due, can_withdraw=kind == "signal")
         if kind == "signal":
             self.round.unreceived.add(name)
-        # A finished step of the race ends the wait first. If the wait is already due, a queued signal still wins.
+
+        # The wait may end immediately, if one of the steps in `of` has ended or if its time has already passed. In the
+        # second case, a signal in the inbox still takes precedence.
         if not self._end_by_finished_step(name) and due <= self._now and not self._end_by_signal(name):
             self._end(name, "elapsed")
 
@@ -266,9 +283,13 @@ class LocalStore:
             with self._lock:
                 if any(is_ready(self.round.steps[name]) for name in names):
                     return True
+
+                # First, end a wait by a finished step or by a signal. `any` stops after one, so each pass of the loop
+                # makes one event happen.
                 waits = _in_order(timers, names)
                 if any(map(self._end_by_finished_step, waits)) or any(map(self._end_by_signal, waits)):
                     continue
+
                 # No wait can end immediately. Run children if there are any, and otherwise jump to the next timer.
                 step_with_children = next(iter(_in_order(unstarted, names)), None)
                 if step_with_children is None:
@@ -308,10 +329,12 @@ class LocalStore:
     def _fire_timer(self, name: str) -> None:
         """Move the clock to the timer of a step. That ends a wait, or the delay before the next try of its code."""
         self._now = max(self._now, self.round.timers.pop(name))
+        # Removing `is_resting` lets the code run again. A step without that flag is a wait.
         if not self.round.steps[name].pop("is_resting", False):
             self._end(name, "elapsed")
 
     def _end(self, name: str, state: str, **fields: Any) -> None:
+        """Give a step its final state and these fields. That counts as progress, which resets ``failures``."""
         size = self.round.size + len(fields.get("output", "").encode())
         check_limit(size, VALUES_MAX, "bytes in the values of all steps")
         self.round.size, self.failures = size, 0
@@ -369,7 +392,8 @@ class EagerStore:
         """Do nothing. A cluster notes the step that a replay must run again, but this task is never replayed."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        if name in self._waits:  # A repeated name shows that another call has begun.
+        # Names are unique within one call of a function, so a repeated name shows that another call has begun.
+        if name in self._waits:
             self._waits.clear()
             self._inbox.restart()
         self._waits.add(name)
@@ -431,7 +455,8 @@ def check_limit(count: float, most: float, things: str, *, are_steps: bool = Fal
 def _in_order(opened: Collection[str], awaited: Sequence[str]) -> list[str]:
     """Return the ``opened`` steps, with the ``awaited`` ones among them rearranged into their given order.
 
-    Threads open the awaited steps in any order, and a test must be deterministic. The others keep their positions.
+    Threads open the awaited steps in any order, and a test must be deterministic. The others keep their positions. For
+    example, ``opened`` of ``[b, x, a]`` and ``awaited`` of ``[a, b]`` give ``[a, x, b]``.
     """
     ordered = dict.fromkeys(name for name in awaited if name in opened)
     following = iter(ordered)
