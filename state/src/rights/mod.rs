@@ -41,7 +41,7 @@ use imbl::OrdMap;
 pub use self::types::*;
 
 pub(super) use self::record::{Head, ItemKey, Standing};
-use self::record::{Held, PrimitiveRecord, item_weight};
+use self::record::{HeldClaim, PrimitiveRecord, item_weight};
 use self::shards::Shards;
 use super::Step;
 use super::bounds::{
@@ -367,7 +367,7 @@ impl Rights {
                 let round = granted.first().map_or(fence, |(_, first)| *first);
                 let item = record.first_item().filter(|_| right.kind == RightKind::Queue);
                 self.totals.remove_claim(&right, id, record.claim(id).expect("it is in line"));
-                record.grant(id, Held { fence, round, item });
+                record.grant(id, HeldClaim { fence, round, item });
                 self.totals.add_claim(&right, id, record.claim(id).expect("it was in line"));
                 granted.push((id, fence));
             }
@@ -479,7 +479,7 @@ impl Rights {
     }
 
     /// Returns the grant of this claim, if the claim belongs to this session and holds the primitive.
-    fn find_held(&self, right: &RightId, session: SessionId, id: ClaimId) -> Result<Held, Refused> {
+    fn find_held(&self, right: &RightId, session: SessionId, id: ClaimId) -> Result<HeldClaim, Refused> {
         let record = self.records.get(right);
         let claim = record.and_then(|record| record.claim(id)).filter(|claim| claim.session == session);
         let held = claim.and_then(|claim| claim.held);
@@ -526,7 +526,7 @@ impl Rights {
         let Some(record) = self.records.get_mut(right).map(Arc::make_mut) else { return false };
         // No two grants may share a fencing token or an item. A grant has an item exactly if the primitive is a queue.
         let is_free = match claim.held {
-            Some(Held { fence, item, .. }) => {
+            Some(HeldClaim { fence, item, .. }) => {
                 let is_item_free = item.is_none_or(|key| record.is_free(key));
                 !record.is_held(fence) && is_item_free && (item.is_some() == (right.kind == RightKind::Queue))
             }

@@ -52,12 +52,12 @@ pub(crate) struct Standing {
     pub(crate) session: SessionId,
     pub(super) mode: Mode,
     pub(super) value: Bytes,
-    pub(super) held: Option<Held>,
+    pub(super) held: Option<HeldClaim>,
 }
 
 /// The grant of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Held {
+pub(crate) struct HeldClaim {
     pub(super) fence: Fence,
     /// The first fencing token of the grants that were made together with this one, such as a round of a barrier.
     pub(super) round: Fence,
@@ -98,7 +98,7 @@ impl PrimitiveRecord {
     }
 
     /// Grants the primitive to a waiting claim.
-    pub(super) fn grant(&mut self, id: ClaimId, held: Held) {
+    pub(super) fn grant(&mut self, id: ClaimId, held: HeldClaim) {
         self.waiting.remove(&id);
         let claim = self.claims.get_mut(&id).expect("whoever is in line has a claim");
         claim.held = Some(held);
@@ -106,7 +106,7 @@ impl PrimitiveRecord {
         self.note_held(id, mode, held);
     }
 
-    fn note_held(&mut self, id: ClaimId, mode: Mode, held: Held) {
+    fn note_held(&mut self, id: ClaimId, mode: Mode, held: HeldClaim) {
         self.holders.insert(held.fence, id);
         self.used += mode.permits();
         if let Some(key) = held.item {
@@ -220,7 +220,7 @@ impl PrimitiveRecord {
     }
 
     /// Returns a grant as users see it.
-    pub(super) fn show(&self, held: Held) -> Grant {
+    pub(super) fn show(&self, held: HeldClaim) -> Grant {
         let item = held.item.and_then(|key| {
             let value = self.items.get(&key)?.clone();
             Some(Item { id: key.1, priority: key.0.0, value })
@@ -317,7 +317,7 @@ impl PrimitiveRecord {
 
     fn holder(&self, id: ClaimId) -> Holder {
         let Standing { session, mode, value, held } = self.claims[&id].clone();
-        let Held { fence, round, .. } = held.expect("it is in the index of those who hold");
+        let HeldClaim { fence, round, .. } = held.expect("it is in the index of those who hold");
         Holder { claim: id, session, mode, fence, round, value }
     }
 }

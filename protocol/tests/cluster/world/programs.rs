@@ -43,12 +43,12 @@ pub struct Program {
     /// The time by which its poll for the next attempt is too late, if it is.
     pub late_by: Option<u64>,
     intake: PollFacts,
-    held: BTreeMap<Fence, Held>,
+    held: BTreeMap<Fence, WorkerAttempt>,
     last_fence: Fence,
 }
 
 /// An attempt that a program has.
-struct Held {
+struct WorkerAttempt {
     grant: Grant,
     options: state::Options,
     holder: Holder,
@@ -97,7 +97,7 @@ impl Program {
 
     /// Keeps only the attempts that survive for so long without a lease. Returns false if there are none.
     fn outlast(&mut self, outage: Duration) -> bool {
-        let survives = |held: &Held| outage < held.options.survive_outage;
+        let survives = |held: &WorkerAttempt| outage < held.options.survive_outage;
         if !self.can_move || !self.held.values().any(survives) {
             return false;
         }
@@ -163,7 +163,7 @@ impl World {
                 // A program reports nothing about an attempt that it has stopped.
                 let held = &mut self.programs[program].held;
                 match held.get_mut(&fence) {
-                    Some(Held { is_stopping: true, .. }) => drop(held.remove(&fence)),
+                    Some(WorkerAttempt { is_stopping: true, .. }) => drop(held.remove(&fence)),
                     Some(held) => held.outcome = Some(outcome),
                     None => {}
                 }
@@ -236,8 +236,9 @@ impl World {
             return;
         }
         let oracle = &mut self.check.oracle;
-        let mut is_open =
-            |held: &Held| oracle.task(held.grant.attempt.task).is_some_and(|it| it.live == Some(held.grant.fence));
+        let mut is_open = |held: &WorkerAttempt| {
+            oracle.task(held.grant.attempt.task).is_some_and(|it| it.live == Some(held.grant.fence))
+        };
         program.held.retain(|_, held| held.outcome.is_none() || is_open(held));
         if program.patience <= time || (is_stormy && self.dice.happens(60)) {
             self.register(index);
@@ -316,7 +317,7 @@ impl World {
                 // The time for the last words of an attempt ends, also if the program has never named it.
                 None if must_stop => self.end_relayed(at, fence, stopped()),
                 None => self.step_handout(at, fence, HandoutInput::Polled { is_held: Some(false), key: None }),
-                Some(Held { outcome: Some(outcome), .. }) => {
+                Some(WorkerAttempt { outcome: Some(outcome), .. }) => {
                     let outcome = outcome.clone();
                     self.end_relayed(at, fence, outcome);
                 }
@@ -374,7 +375,7 @@ impl World {
         program.last_fence = program.last_fence.max(fence);
         program.held.insert(
             fence,
-            Held { grant, options: *options, holder, since: self.time, outcome: None, is_stopping: false },
+            WorkerAttempt { grant, options: *options, holder, since: self.time, outcome: None, is_stopping: false },
         );
         self.tell_worker(at, Input::Began { fence, ran: Duration::ZERO });
     }

@@ -47,11 +47,12 @@ impl Bench {
         }
     }
 
-    fn held(&self, node: NodeId) -> Vec<Held> {
+    fn held(&self, node: NodeId) -> Vec<HeldAttempt> {
         let tasks = self.state.master_view(self.epoch).tasks;
         let grants = tasks.iter().filter_map(|task| Some((task.id, task.assigned?)));
         let own = grants.filter(|(_, grant)| grant.node == node);
-        own.map(|(task, grant)| Held { attempt: Attempt { task, number: grant.number }, fence: grant.fence }).collect()
+        own.map(|(task, grant)| HeldAttempt { attempt: Attempt { task, number: grant.number }, fence: grant.fence })
+            .collect()
     }
 
     fn tasks_on(&self, node: NodeId) -> Vec<TaskId> {
