@@ -119,7 +119,7 @@ impl Files {
             return Ok(opened);
         }
         let unreadable = |error| TaskError::retry(format!("cannot read the files of the command: {error}"));
-        // `verify` is true if this disk has the file with the right hash.
+        // `verify` is true if this disk has the file with the correct hash.
         if !self.verify(file).await.map_err(unreadable)? {
             self.fetch(file, began).await?;
         }

@@ -120,7 +120,7 @@ pub(super) enum LiveStage {
     Granted(Assigned, DispatchState),
 }
 
-/// What the worker can know of a grant. The master *dispatches* a grant by sending the attempt to the worker, and the
+/// The worker's knowledge of a grant. The master *dispatches* a grant by sending the attempt to the worker, and the
 /// worker lists its attempts in regular *reports*. If two reports lack a dispatched attempt, its state goes from
 /// `OnThisLink` through `Missing` to `Again`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

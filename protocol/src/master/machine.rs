@@ -21,7 +21,7 @@
 //!
 //! # Features that interrupt the cycle
 //!
-//! Other modules implement these features, and this file only calls them at the right moments:
+//! Other modules implement these features, and this file only calls them when they are needed:
 //!
 //! * **Earmarks.** A task that needs eight GPUs would starve if small tasks took each GPU that becomes free. So a
 //!   worker sets free resources aside for it. The earmark is *complete* when it has collected them all.

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use super::ledger::WorkerLedger;
 use crate::state::{NodeSession, Outside, Program, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId};
-use crate::worker::HeldAttempt;
+use crate::worker::HeldGrant;
 
 /// One worker as the master sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -77,7 +77,7 @@ pub(super) struct WorkerReport {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     /// All attempts that it holds.
-    pub(super) held: Vec<HeldAttempt>,
+    pub(super) held: Vec<HeldGrant>,
     /// The time at which it was sent, by the worker's clock.
     pub(super) sent: Nanos,
 }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::loans::Loans;
-use super::message::{HeldAttempt, Loan};
+use super::message::{HeldGrant, Loan};
 use crate::sorting::CollectTree as _;
 use crate::state::{Begun, Depth, Outcome};
 use crate::types::{Attempt, Fence, Nanos};
@@ -219,9 +219,9 @@ impl Attempts {
     }
 
     /// Returns the held attempts: running, or ended and not yet judged.
-    pub(super) fn held(&self) -> Vec<HeldAttempt> {
-        let running = self.running.iter().map(|(&fence, running)| HeldAttempt { attempt: running.attempt, fence });
-        let ended = self.ended.iter().map(|(&fence, ended)| HeldAttempt { attempt: ended.attempt, fence });
+    pub(super) fn held(&self) -> Vec<HeldGrant> {
+        let running = self.running.iter().map(|(&fence, running)| HeldGrant { attempt: running.attempt, fence });
+        let ended = self.ended.iter().map(|(&fence, ended)| HeldGrant { attempt: ended.attempt, fence });
         running.chain(ended).collect()
     }
 

@@ -174,7 +174,7 @@ pub enum ToMaster {
         /// The task kinds, labels and slots that the worker offers.
         offer: Box<WorkerOffer>,
         /// All attempts held: running, or ended and not yet judged.
-        held: Vec<HeldAttempt>,
+        held: Vec<HeldGrant>,
         /// The time of sending, by the worker's clock.
         sent: Nanos,
     },
@@ -185,7 +185,7 @@ pub enum ToMaster {
         /// The session.
         session: SessionId,
         /// All attempts held: running, or ended and not yet judged.
-        held: Vec<HeldAttempt>,
+        held: Vec<HeldGrant>,
         /// The highest fence dispatched since the last hello. A grant with a lower fence that is not in `held` was lost
         /// on the way or has ended here.
         seen: Fence,
@@ -232,7 +232,8 @@ pub enum ToMaster {
 
 /// An attempt that a worker holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HeldAttempt {
+#[serde(rename = "Held")] // The name under which `forms.txt` lists its fields.
+pub struct HeldGrant {
     /// The task and the number of the attempt.
     pub attempt: Attempt,
     /// The fence of its grant.

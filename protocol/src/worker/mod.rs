@@ -53,7 +53,7 @@ pub use allocations::Allocation;
 pub use attempts::GONE_MAX;
 pub use loans::LENT_MAX;
 pub use machine::{LAST_WORDS, Worker};
-pub use message::{AbortCause, Config, HeldAttempt, Input, Loan, RunOrder, ToMaster, UnsentMessage};
+pub use message::{AbortCause, Config, HeldGrant, Input, Loan, RunOrder, ToMaster, UnsentMessage};
 pub use outside::handout::{Handout, HandoutInput, Unreported};
 pub use outside::intake::PollFacts;
 pub use outside::{Address, ExternalWorkerEvent, FromOutside, Moved, OutsideInput, WorkerRegistration};

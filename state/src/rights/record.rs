@@ -57,6 +57,7 @@ pub(crate) struct Standing {
 
 /// The grant of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename = "Held")] // The name under which `forms.txt` lists its fields.
 pub(crate) struct HeldClaim {
     pub(super) fence: Fence,
     /// The first fencing token of the grants that were made together with this one, such as a round of a barrier.

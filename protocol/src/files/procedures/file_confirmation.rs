@@ -72,7 +72,7 @@ pub(in crate::files) struct FileConfirmation {
     caller: FileCaller,
     files: Vec<FileRef>,
     intent: Intent,
-    /// The files that are on the disk with the right length.
+    /// The files that are on the disk with the correct length.
     on_disk: Vec<DiskFile>,
     /// The reply: the location of each file, in the order of the request.
     locations: Vec<FileLocation>,

@@ -47,11 +47,11 @@ impl Bench {
         }
     }
 
-    fn held(&self, node: NodeId) -> Vec<HeldAttempt> {
+    fn held(&self, node: NodeId) -> Vec<HeldGrant> {
         let tasks = self.state.master_view(self.epoch).tasks;
         let grants = tasks.iter().filter_map(|task| Some((task.id, task.assigned?)));
         let own = grants.filter(|(_, grant)| grant.node == node);
-        own.map(|(task, grant)| HeldAttempt { attempt: Attempt { task, number: grant.number }, fence: grant.fence })
+        own.map(|(task, grant)| HeldGrant { attempt: Attempt { task, number: grant.number }, fence: grant.fence })
             .collect()
     }
 

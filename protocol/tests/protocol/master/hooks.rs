@@ -64,7 +64,7 @@ fn behind_urgent_work(kind: &str, cpus: u64, count: u64) -> (Bench, Vec<TaskId>)
 }
 
 fn fail_for_good(bench: &mut Bench, task: TaskId) {
-    let (node, HeldAttempt { fence, .. }) = bench.grant(task);
+    let (node, HeldGrant { fence, .. }) = bench.grant(task);
     let outcome = Outcome::Failed { message: "broken".into(), retry: false, output: Bytes::new() };
     bench.hear(node, ToMaster::Finish { task, fence, outcome });
     bench.settle();

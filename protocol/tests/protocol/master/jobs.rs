@@ -16,7 +16,7 @@ fn a_retry_has_the_priority_that_its_job_has_got_during_or_after_the_attempt() {
         let first = JobSetting::Priority(if is_running { 0 } else { 2 });
         change(&mut bench, JobAction::Configure(vec![JobSetting::Paused(true), first]));
 
-        let (node, HeldAttempt { fence, .. }) = bench.grant(TaskId(1));
+        let (node, HeldGrant { fence, .. }) = bench.grant(TaskId(1));
         let outcome = Outcome::Failed { message: "no".into(), retry: true, output: Bytes::new() };
         bench.hear(node, ToMaster::Finish { task: TaskId(1), fence, outcome });
         bench.settle();

@@ -35,7 +35,7 @@ use protocol::state::{
 };
 use protocol::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Seq, SessionId, TaskId};
 use protocol::version::Version;
-use protocol::worker::{HeldAttempt, LAST_WORDS, ToMaster};
+use protocol::worker::{HeldGrant, LAST_WORDS, ToMaster};
 
 const OWN: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -130,16 +130,16 @@ impl Bench {
         self.step(Input::Message { from, incarnation: Incarnation(1), message });
     }
 
-    fn hello(&mut self, from: NodeId, slots: u32, held: &[HeldAttempt]) {
+    fn hello(&mut self, from: NodeId, slots: u32, held: &[HeldGrant]) {
         self.hello_offering(from, Offer { slots, ..offer() }, held);
     }
 
-    fn hello_offering(&mut self, from: NodeId, offer: Offer, held: &[HeldAttempt]) {
+    fn hello_offering(&mut self, from: NodeId, offer: Offer, held: &[HeldGrant]) {
         let (epoch, sent) = (self.epoch, self.now);
         self.hear(from, ToMaster::Hello { epoch, offer: offer.into(), held: held.to_vec(), sent });
     }
 
-    fn renew(&mut self, from: NodeId, held: &[HeldAttempt], seen: u64) {
+    fn renew(&mut self, from: NodeId, held: &[HeldGrant], seen: u64) {
         let session = self.session(from);
         let (epoch, sent) = (self.epoch, self.now);
         self.hear(from, ToMaster::Renew { epoch, session, held: held.to_vec(), seen: Fence(seen), sent });
@@ -259,10 +259,10 @@ impl Bench {
     }
 
     /// Returns the worker and the grant of a task.
-    fn grant(&self, task: TaskId) -> (NodeId, HeldAttempt) {
+    fn grant(&self, task: TaskId) -> (NodeId, HeldGrant) {
         match self.state.task_state(task) {
             Some(TaskState::Assigned { number, fence, node, .. }) => {
-                (node, HeldAttempt { attempt: Attempt { task, number }, fence })
+                (node, HeldGrant { attempt: Attempt { task, number }, fence })
             }
             other => panic!("{task} has no grant: {other:?}"),
         }

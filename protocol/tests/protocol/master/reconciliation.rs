@@ -72,7 +72,7 @@ fn a_new_master_dispatches_again_what_the_old_one_granted() {
 #[test]
 fn what_is_held_without_a_right_is_stopped() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
-    let stray = HeldAttempt { attempt: Attempt { task: TaskId(77), number: 1 }, fence: Fence(1) };
+    let stray = HeldGrant { attempt: Attempt { task: TaskId(77), number: 1 }, fence: Fence(1) };
     bench.renew(B, &[stray], 0);
     assert_eq!(bench.cancelled(), [(B, Fence(1))]);
 }

@@ -316,7 +316,7 @@ impl Bench {
     }
 
     pub(super) fn complete(&mut self, task: TaskId) {
-        let (node, HeldAttempt { fence, .. }) = self.grant(task);
+        let (node, HeldGrant { fence, .. }) = self.grant(task);
         self.hear(node, ToMaster::Finish { task, fence, outcome: done() });
         self.settle();
     }

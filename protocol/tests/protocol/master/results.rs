@@ -145,7 +145,7 @@ fn a_dispatch_that_found_no_room_on_the_link_goes_as_soon_as_there_is_some() {
     let next: Vec<TaskId> = bench.dispatched().into_iter().map(|(_, task)| task).collect();
     assert_eq!(next, tasks[3..6]);
     // The link does not report that it has room, but the worker's report shows what is missing.
-    let held: Vec<HeldAttempt> = tasks[..6].iter().map(|task| bench.grant(*task).1).collect();
+    let held: Vec<HeldGrant> = tasks[..6].iter().map(|task| bench.grant(*task).1).collect();
     bench.renew(B, &held, held[5].fence.0);
     let next: Vec<TaskId> = bench.dispatched().into_iter().map(|(_, task)| task).collect();
     assert_eq!(next, tasks[6..]);

@@ -7,8 +7,8 @@
 //! 1. `load_matching` reads archived tasks, from t101 on, into the copy of the state that the `ArchiveReader` holds. It
 //!    stops when it has a full page, or has used up the reader's *budget*, which limits how much is read for one page.
 //! 2. The ordinary search runs on that copy, and so finds both the loaded tasks and the tasks in memory.
-//! 3. If step 1 has stopped at t500, `truncate_after` ends the page there, even if later tasks are in memory. So no
-//!    page skips an archived task. The page's cursor, `next`, tells the client to continue after t500.
+//! 3. If step 1 has stopped at t500, `truncate_after` ends this page there, even if later tasks are in memory. So no
+//!    page skips an archived task. Its cursor, `next`, tells the client to continue after t500.
 //!
 //! The `Catalog` describes the archive's bundles, and has an index of their tasks. The index stores *runs* of
 //! consecutive ids that are in the same bundle and have the same *stage*, which is a task's state without its data,

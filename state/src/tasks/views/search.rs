@@ -116,7 +116,7 @@ impl TaskFilter {
             }
             if self.accepts(record.submitted(), &record.spec().kind) {
                 bytes += record.shown_bytes();
-                // The page is full. `next` stays before this task, so that the next page begins with it.
+                // This page is full. `next` stays before this task, so that the next page begins with it.
                 if tasks.len() >= page_len(limit) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
                     break;
                 }

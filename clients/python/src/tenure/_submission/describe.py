@@ -146,7 +146,7 @@ def _fields_by_name(kind: str, call: Call[Any], way: Way | None) -> dict[str, An
 
 def _input_fields(kind: str, input: Input, way: Way | None) -> dict[str, Any]:
     """Return the fields with the kind, the input and its header, which has the names of the arguments."""
-    # Sets are sorted, because their order differs between processes. Only a text with `TAG` can contain a set.
+    # Sets are sorted, because their order differs between processes. Only JSON with `TAG` can contain a set.
     if way in _COMPARED_WAYS and TAG in input.text:
         input = input._replace(text=with_sorted_sets(input.text))
     if way is None:

@@ -10,7 +10,7 @@ The public functions answer three questions:
 * Does the function have *foreign* work, which is work outside of steps (``has_foreign_work``)? In the example, the
   asyncio task of the HTTP request is *busy*, because it awaits work of its own. The task that waits for the signal is
   ``resting``: it waits in a step or a similar operation. A third task that only *joins* these two, as ``gather`` does,
-  is neither. Timers count, too: those of ``asyncio.sleep``, and all others, which are taken for timeouts.
+  is neither. Timers count, too: ``asyncio.sleep``, and all other timers, which are taken for timeouts.
 * Which tasks race with each other in an ``as_completed`` or a ``wait`` (``is_racing``, ``rivals_of``)?
 
 In this file, *task* and *branch* both mean an asyncio task of the function. ``state.steps.root`` is the task that runs

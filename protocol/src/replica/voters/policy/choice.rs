@@ -27,7 +27,7 @@
 //! * A healthy voter loses its vote only while there are three voters or more, and all of them answer.
 //! * Votes do not move back and forth forever. A move to another zone shrinks the majority of a zone (F36 in
 //!   `docs/internals/rules.md`). A return never enlarges it, and shortens the list of former voters that the stand-in
-//! has replaced (F37).
+//!   has replaced (F37).
 
 use std::collections::BTreeSet;
 

@@ -61,7 +61,7 @@ impl Tasks {
         }
     }
 
-    /// Returns the steps that a worker lacks, if it has read those of the cursor `known`.
+    /// Returns the steps that a worker lacks, if it has read the steps up to the cursor `known`.
     pub(crate) fn query_new_steps(&self, query: &StepQuery, known: StepCursor) -> Result<NewSteps, Refused> {
         let (recomputed, cursor) = self.workflows.cursors(query.task, known.last_end);
         // If the steps that the worker has read still have the same hash, they are left out of the response.

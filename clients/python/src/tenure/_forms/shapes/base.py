@@ -214,7 +214,7 @@ class OneOf(Shape):
             # No later member can be closer than an exact match.
             if not found.misfit and not found.distance:
                 return tried[-1]
-        # If no member fits, the error of one that had the right JSON type but an invalid value explains the most.
+        # If no member fits, the error of one that had the correct JSON type but an invalid value explains the most.
         if errors and all(found.misfit for _, _, found in tried):
             raise errors[0]
 

@@ -39,7 +39,7 @@ pub(crate) struct LimitedTask {
     /// record.
     #[serde(skip)]
     pub(in crate::tasks) seat: Option<PermitSeat>,
-    /// What the task needs of a worker: only its kind, labels and resources, from its record. Tasks with the same need
+    /// The task's demands on a worker: only its kind, labels and resources, from its record. Tasks with the same need
     /// share this value, and are `Paused` together if no worker can run them.
     #[serde(skip)]
     pub(super) need: Arc<Requirements>,

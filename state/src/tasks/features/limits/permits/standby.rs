@@ -42,7 +42,7 @@ use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
-/// The tasks on standby, and the limits at which further tasks may go on standby.
+/// The tasks on standby, and the limits at which further tasks may be put on standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standby {
     /// The tasks on standby, by limit.
