@@ -5,16 +5,21 @@ The wait stays open in the cluster, and would take a signal that a later wait ex
 before any new work, and before it sleeps, restarts or returns. A signal that the wait has taken returns to its place in
 the queue. If the function reaches the wait after all, the wait begins again and takes the same signal.
 
-A wait is abandoned in one of two ways:
+An attempt *reaches* a wait when the function comes to it. Two kinds of waits are withdrawn:
 
-* This attempt has reached the wait, and the function has then *cancelled* it. ``_cancelled`` lists these waits.
-* An earlier attempt began the wait, and this attempt has not reached it. That matters only if the wait is *unreceived*:
-  it is still open, or it has taken a signal that no attempt can have seen yet. ``records.unreceived`` lists such waits.
+* This attempt has reached the wait, and the function has then *cancelled* it. ``_cancelled`` lists these waits. The
+  exception is a wait whose signal an earlier attempt has acted on (``_earlier_attempt_used_signal``).
+* The wait is a *leftover*: an earlier attempt began it, this attempt has not reached it, and it is *unreceived*.
+
+Unreceived means that the wait is still open, or that no code can have acted on its signal. The cluster decides this.
+When a wait takes a signal, the cluster notes the task's last step and the first attempt that can see the signal. The
+signal counts as received once the task reaches a further step, or an attempt after that one begins.
 
 ``noting`` and ``note_cancelled`` collect the cancelled waits, and ``withdraw`` withdraws both kinds.
 
 A wait is a step, and its *record* is that step as the cluster has stored it. ``records`` is the attempt's copy of all
-records, and ``store`` sends requests about them. ``operations.names`` has the steps that this attempt has reached.
+records, and ``store`` sends requests about them. ``records.unreceived`` has the waits that the cluster reported as
+unreceived when this attempt loaded the records. ``operations.names`` has the steps that this attempt has reached.
 """
 
 from __future__ import annotations
@@ -26,7 +31,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from .deployments import began_since
-from .records import Records, Store, has_ended
+from .records import Record, Records, Store, has_ended
 
 if TYPE_CHECKING:
     from .operations import Operations
@@ -45,7 +50,7 @@ class AbandonedWaits:
     def __bool__(self) -> bool:
         # A withdrawal in flight, during which the lock is held, counts too. Otherwise the function could begin the same
         # wait again, and that request could reach the cluster before the withdrawal.
-        return bool(self._cancelled or self._unreached_waits() or self._lock.locked())
+        return bool(self._cancelled or self._leftover_waits() or self._lock.locked())
 
     @property
     def has_cancelled(self) -> bool:
@@ -63,20 +68,26 @@ class AbandonedWaits:
     def note_cancelled(self, name: str) -> None:
         """Record the wait with this name as cancelled, if it has begun and the cluster can take it back."""
         record = self._records.get(name)
-        # Whether a wait can be withdrawn depends on the cluster version:
-        # * Since version 11, the record says so in `can_withdraw`.
-        # * Version 10 has no such request, but `cluster.py` imitates it for a wait whose record lists, in the field
-        #   `of`, the events that can end it. `has_end_numbers` shows that the cluster has reached that version.
-        # * Older clusters allow no withdrawal.
-        if record and (record.get("can_withdraw") or (record.get("of") and self._records.has_end_numbers)):
+        if record and (record.get("can_withdraw") or self._can_imitate_withdrawal(record)):
             self._cancelled.append(name)
+
+    def _can_imitate_withdrawal(self, record: Record) -> bool:
+        """Return true if the store can take back this wait without the cluster's help, as version 10 requires.
+
+        The request to withdraw a wait, and the field ``can_withdraw``, exist only since cluster version 11. Version 10
+        can replace the list of signals and steps that end a wait, which is the record's field ``of``. So the store
+        replaces that list with a signal that is never sent. If the wait has already taken a signal, the store sends
+        that signal again. Older clusters allow neither method.
+        """
+        lists_its_sources = bool(record.get("of"))
+        # Clusters number the steps in the order of their ends since version 10, so such a number proves that version.
+        return lists_its_sources and self._records.has_end_numbers
 
     def withdraw(self) -> None:
         """Withdraw all abandoned waits. This blocks, and each attempt can repeat it."""
-        # First the waits that this attempt has cancelled, and then the unreceived waits that it has not reached.
         self.withdraw_cancelled()
         with self._lock:
-            for name in sorted(self._unreached_waits()):
+            for name in sorted(self._leftover_waits()):
                 self._withdraw(name, is_cancelled=False)
 
     def withdraw_cancelled(self) -> None:
@@ -87,33 +98,44 @@ class AbandonedWaits:
                 # attempt has received. Such waits must not be withdrawn, so these two calls raise.
                 self._operations.raise_if_ending()
                 self._operations.raise_if_stopped()
-                if not self._was_received(self._cancelled[0]):
+                if not self._earlier_attempt_used_signal(self._cancelled[0]):
                     self._withdraw(self._cancelled[0], is_cancelled=True)
                 del self._cancelled[0]
 
-    def _unreached_waits(self) -> frozenset[str]:
+    def _leftover_waits(self) -> frozenset[str]:
         """Return the unreceived waits of earlier attempts that this attempt has not reached."""
         return self._records.unreceived - self._operations.names
 
-    def _was_received(self, name: str) -> bool:
+    def _earlier_attempt_used_signal(self, name: str) -> bool:
         """Return true if an earlier attempt has used the signal of this cancelled wait, so that it must not be freed.
 
         Suppose that an attempt received the signal ``item``, and then ran the step ``ship``. After a deployment, the
         new code cancels that wait and never comes to ``ship``. Withdrawing the wait would deliver the item twice.
 
-        The evidence is a step like ``ship``: it began after the end of the wait, and this attempt has left it out.
+        The evidence is a step like ``ship``: it began after the end of the wait, and this attempt has not reached it.
         """
         record = self._records.get(name)
-        if record is None or not has_ended(record) or name in self._records.unreceived:
-            return False
-        return any(began_since(it, record) for it in self._records.left_out(self._operations.names))
+        if record is None or not has_ended(record):
+            return False  # The wait has taken no signal.
+        if name in self._records.unreceived:
+            return False  # The cluster knows that no code has acted on the signal.
+        # `left_out` returns the steps of earlier attempts that this attempt has not reached, except those that a
+        # checkpoint or a replay lets it skip.
+        missing_steps = self._records.left_out(self._operations.names)
+        return any(began_since(step, record) for step in missing_steps)
 
     def _withdraw(self, name: str, *, is_cancelled: bool) -> None:
-        """Withdraw one wait in the cluster, and forget its record."""
-        # The function may have reached an unreceived wait meanwhile. `taking_out` then keeps its record, and yields
-        # `None`. A cancelled wait has always been reached, so it is taken out in any case.
-        with self._records.taking_out(name, unless_in=() if is_cancelled else self._operations.names) as record:
-            # The cluster marks a withdrawn wait as not reached. If its response still says `is_reached`, the wait has
-            # kept its signal, so its record is put back.
-            if record and (answer := self._store.withdraw(record, is_cancelled=is_cancelled))["is_reached"]:
-                self._records.note(answer)
+        """Withdraw one wait in the cluster, and forget its record unless the cluster still has the wait."""
+        # The function may have reached a leftover wait meanwhile, and then needs it. `taking_out` checks that under a
+        # lock, and yields `None` for such a wait. A cancelled wait has always been reached, so it gets no such check.
+        still_needed = () if is_cancelled else self._operations.names
+        with self._records.taking_out(name, unless_in=still_needed) as record:
+            if not record:
+                return
+            response = self._store.withdraw(record, is_cancelled=is_cancelled)
+            # The field `is_reached` is not about this attempt. The cluster sets it when any attempt begins the wait,
+            # and clears it on a withdrawal. It stays set if the wait keeps a signal that code has received, or if the
+            # withdrawal was only imitated.
+            cluster_kept_wait = response["is_reached"]
+            if cluster_kept_wait:
+                self._records.note(response)  # Put the record back.

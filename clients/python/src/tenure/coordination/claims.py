@@ -90,12 +90,14 @@ class Claim(Generic[G]):
 
     def _claim_once(self, end: float, is_first: bool) -> G | None:
         """Make one claim. Returns ``None`` if another one must follow."""
-        # A claim made after the deadline does not queue, so that its refusal names the holders.
+        # When the wait has timed out, one last try follows. Its claim does not wait in line, so the cluster either
+        # grants it or refuses it with an error that names the holders.
         may_wait = time.monotonic() < end
-        # Requests normally end soon after the deadline of the wait. There are two exceptions, which get the client's
-        # full timeout: the first try, so that even a very short wait can reach the cluster, and the last try after the
-        # deadline, because the cluster has just responded.
-        requests_end = end if may_wait and not is_first else math.inf
+        is_after_deadline = not may_wait
+        # Two tries get the client's full timeout: the first, so that even a very short wait can reach the cluster, and
+        # the one after the deadline, because the cluster has just responded. In the others, requests end near `end`.
+        gets_full_timeout = is_first or is_after_deadline
+        requests_end = math.inf if gets_full_timeout else end
         with ExitStack() as cleanup:
             # `cleanup` undoes this try on every exit, unless `pop_all` has disarmed it.
             session = self.session or cleanup.enter_context(self.open_session(self._timeout(requests_end)))
@@ -158,23 +160,36 @@ class Claim(Generic[G]):
                 time.sleep(PAUSE)
                 timeout = self._timeout(end)
         except BaseException as error:
-            # There is a claim to withdraw only if one of the requests may have been executed.
-            if not identity.is_in_doubt:
-                raise
-            # `_claim_once` closes a session that it has opened itself, so only the caller's session needs care here.
-            # The id of the claim is unknown. `_withdraw` can learn it if the request may be repeated. Otherwise, only
-            # the end of the session removes the claim.
-            if self.session and identity.may_repeat:
-                session._withdraw_later(partial(self._withdraw, session, send), lambda: identity.may_repeat)
-            elif self.session:
-                session.close()
-            # A barrier may have counted the claim, so no further claim must follow.
-            must_stop = self._is_barrier or (self.session and not session.valid_for)
-            if must_stop and isinstance(error, TenureError):
-                ended = "" if session.valid_for and self.session else f", and its session {session.id} has ended"
-                message = f"a claim got no response{ended}"
-                raise Lost(message, code="lost", hint="claim again", maybe_applied=True) from error
+            # If one of the requests may have been executed, the cluster may have a claim whose id is unknown here.
+            if identity.is_in_doubt:
+                self._remove_unknown_claim(session, send, identity)
+                self._raise_if_claim_in_doubt_ends_wait(session, error)
             raise
+
+    def _remove_unknown_claim(self, session: Session, send: Callable[[], Reply], identity: WriteIdentity) -> None:
+        """Arrange the removal of a claim that got no response."""
+        if not self.session:
+            return  # `_claim_once` closes the session that it has opened, which ends the claim.
+        if identity.may_repeat:
+            session._withdraw_later(partial(self._withdraw, session, send), lambda: identity.may_repeat)
+        else:
+            # The id cannot be found without repeating the request, so only the end of the session removes the claim.
+            session.close()
+
+    def _raise_if_claim_in_doubt_ends_wait(self, session: Session, error: BaseException) -> None:
+        """Raise :class:`Lost` in place of ``error`` if no further try may follow a claim that got no response.
+
+        ``take`` may retry after :class:`Unavailable`, but it never retries after :class:`Lost`.
+        """
+        # A barrier may have counted the claim, and would count a second one too. And if the caller's session has
+        # ended, a further try has no session to use, because the client replaces only sessions that it has opened.
+        must_stop = self._is_barrier or (self.session and not session.valid_for)
+        # Other exceptions, such as `KeyboardInterrupt`, end the wait anyway, and must reach the caller unchanged.
+        if must_stop and isinstance(error, TenureError):
+            session_survives = session.valid_for and self.session
+            ended = "" if session_survives else f", and its session {session.id} has ended"
+            message = f"a claim got no response{ended}"
+            raise Lost(message, code="lost", hint="claim again", maybe_applied=True) from error
 
     def _withdraw(self, session: Session, send: Callable[[], Reply]) -> None:
         """Repeat a claim that got no response in order to learn its id, and release it."""
@@ -201,27 +216,36 @@ class Claim(Generic[G]):
         return view
 
     def _raise_unless_may_claim_again(self, session: Session, view: Any, may_wait: bool) -> None:
-        """Raise an error unless a claim that has not become a guard may be made again."""
+        """Return if a claim that has not become a guard may be made again, and raise an error otherwise."""
         state, is_valid = view.get("state"), session.valid_for > 0
         if state == "settled":
             # The primitive is a once, and its outcome has been recorded.
             raise TenureError(f"the {view['right']} has an outcome already", code="settled")
+
         if state == "waiting" and is_valid:
-            # The wait has timed out. One more try follows, whose refusal names the holders, except at a barrier.
+            # The wait has timed out.
             if self._is_barrier:
                 raise Held(f"the {view['right']} has not opened in time", code="held", hint="wait longer")
-        elif view.get("fence") is not None and not may_wait:
+            return  # Claim one last time, to get a refusal that names the holders.
+
+        # In the remaining cases, the claim or its session has ended.
+        if view.get("fence") is not None and not may_wait:
             # The claim was granted to a session that has expired here, and no time is left for another try.
             message = f"session {session.id} expired before the response to its claim arrived"
             raise Lost(message, code="lost", hint="try again, or increase `wait` or `ttl`")
-        elif not self._may_replace_session(session, may_wait):
-            # The claim or its session has ended, and a new session is not an option.
-            message = f"the claim of session {session.id} ended before it was granted"
-            raise Lost(message, code="lost", maybe_applied=self._is_barrier)
+        if self._may_replace_session(session, may_wait):
+            return  # Claim again with a new session.
+        message = f"the claim of session {session.id} ended before it was granted"
+        raise Lost(message, code="lost", maybe_applied=self._is_barrier)
 
     def _may_replace_session(self, session: Session, may_wait: bool) -> bool:
-        """Return true if the claim may be made again with a new session. Closing the client ends the wait."""
-        return may_wait and session._is_open() and not self.session and not self._is_barrier
+        """Return true if the claim may be made again with a new session."""
+        if not may_wait:
+            return False
+        # A session that has expired or was lost still counts as open, until this process closes it. So a closed session
+        # means a deliberate end, as in `Client.close`, and the wait must end too.
+        was_closed = not session._is_open()
+        return not was_closed and not self.session and not self._is_barrier
 
     @property
     def _is_barrier(self) -> bool:
