@@ -93,7 +93,7 @@ impl LiveTasks {
         // There are too many queues, so visit only the prefixes that these workers can serve. `beginnings` returns
         // them, each as a task type with a label or without one.
         let prefixes = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
-        // Lists the queues from the given requirements on. `may_start` leaves out the queues of jobs that let no further
+        // Lists the queues from the given requirements on. `may_start` omits the queues of jobs that let no further
         // member start.
         let queues_from = move |requirements: Requirements| {
             let begin = TaskClass::plain(requirements);
