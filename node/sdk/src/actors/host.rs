@@ -28,8 +28,11 @@
 //! | `joined` | the hosting task | it has joined the set of hosts, or was refused |
 //! | `quiescing` | the node | sharded actors must finish their work |
 //! | `leaving` | the node | the hosting task must hand its shards over |
-//! | `left` | the hosting task | the cluster has moved all its shards, although turns may still be running |
+//! | `left` | the hosting task | the node may exit without the cluster counting a running turn as a crash |
 //! | `ended` | the hosting task | it has returned |
+//!
+//! A host of durable actors sends `left` when the cluster has moved all its shards, or when it returns. Singletons and
+//! sharded actors have no turns to hand over, so their hosts send it as soon as they start.
 //!
 //! Several `watch` channels are used only to wait for a group: each member of the group holds a receiver, and the
 //! sender's `closed()` resolves when the last of them has been dropped.
@@ -159,7 +162,8 @@ pub(super) struct HostLifecycle {
     pub(super) leaving: CancellationToken,
     /// The node has stopped hosting the kind.
     ended: CancellationToken,
-    /// The node has left the set of hosts, so the cluster does not take the end of a running turn for a crash.
+    /// The cluster will not take the end of a running turn for a crash, because the node has left the set of hosts.
+    /// Singletons and sharded actors send this signal from the start.
     left: CancellationToken,
     /// The node is leaving, and so many voters have left that the cluster cannot respond.
     pub(super) no_quorum: CancellationToken,
@@ -238,20 +242,26 @@ impl ActorHosts {
     /// Hands all actors over to other nodes, and completes the batches in progress within `time`. When `no_quorum`
     /// resolves, nothing is handed over any more, but singletons and sharded actors still stop gracefully.
     ///
-    /// The durable actors leave last, after at most half of `time`, because a `post_stop` may save its state in one.
+    /// 1. Singletons and sharded actors are told to leave.
+    /// 2. When they have ended, or after half of `time`, the durable actors are told to leave. They are last because a
+    ///    `post_stop` may save its state in one of them. The other half of `time` remains for their own batches.
+    /// 3. The node waits up to `LEAVE_MAX` for the cluster to move the shards of the durable actors.
+    ///
+    /// Returns as soon as all hosting tasks have ended. Otherwise it aborts them when `time` has passed and step 3 has
+    /// ended. So it can take longer than `time` if `time / 2 + LEAVE_MAX` is longer.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
-        // Singletons and sharded actors begin to leave immediately.
+        // Step 1. `cancel()` sends a signal, and `cancelled()` waits for it.
         let non_durable = Vec::from_iter(self.kinds.iter().filter(|kind| !kind.is_durable));
         non_durable.iter().for_each(|kind| kind.leaving.cancel());
         let non_durable_ended = future::join_all(non_durable.iter().map(|kind| kind.ended.cancelled()));
-        let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
+        let all_left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
 
-        // The durable actors follow.
+        // Steps 2 and 3.
         let leave_with_durable = async {
             let _ = tokio::time::timeout(time / 2, non_durable_ended).await;
             self.kinds.iter().for_each(|kind| kind.leaving.cancel());
             // This wait may go beyond `time`, so that the cluster does not take the exit for a crash.
-            let _ = tokio::time::timeout(LEAVE_MAX, left).await;
+            let _ = tokio::time::timeout(LEAVE_MAX, all_left).await;
         };
         let on_lost_quorum = async {
             no_quorum.await;
@@ -262,7 +272,7 @@ impl ActorHosts {
         tokio::select! {
             // All hosting tasks have ended.
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
-            // The time is up, and the node has left the sets of hosts or has given up on that.
+            // Both `time` and step 3 have ended.
             _ = future::join(tokio::time::sleep(time), leave_with_durable) => {}
             // This branch never completes. It only tells the hosting tasks that the quorum is lost.
             () = on_lost_quorum => {}
@@ -340,10 +350,16 @@ impl Hosted {
     /// Hosts the kind until the node leaves, with one session after the other.
     async fn host_until_leaving(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
         let HostLifecycle { joined, quota_refusal, leaving, left, ended, .. } = &*signals;
-        // Each guard sends its signal when it is dropped, that is, when this function returns. Singletons and sharded
-        // actors have no turns to hand over, so their guard for `left` is dropped immediately.
+        // A drop guard sends its signal when this function returns or is aborted.
         let _ended = ended.clone().drop_guard();
-        let _left = is_durable_kind(&self.kind).then_some(left.clone().drop_guard());
+        let _left = if is_durable_kind(&self.kind) {
+            // `drive` normally sends `left` earlier, when the cluster has moved the shards.
+            Some(left.clone().drop_guard())
+        } else {
+            // Singletons and sharded actors have no turns to hand over, so `drain` need not wait for this signal.
+            left.cancel();
+            None
+        };
         // `endings` has the Tokio tasks that close the sessions of this loop once no actor uses them.
         let (mut pause, mut endings) = (BACKOFF.first, JoinSet::new());
         let mut has_hosted = false;
@@ -442,7 +458,9 @@ impl Hosted {
         futures.spawn(async move {
             session.lost().await;
             if no_quorum.is_cancelled() {
-                return Ok(()); // The actors are stopping, and their own guards decide what may still run.
+                // The cluster is shutting down, so let the actors stop gracefully. `GuardedActor`, which wraps their
+                // callbacks, still checks the session: it allows only `post_stop` and the callbacks that have begun.
+                return Ok(());
             }
             Err(Error::SessionExpired { maybe_applied: false })
         });
@@ -478,16 +496,18 @@ impl HostSession {
         self.request(CallWork::Write(Operation::Shards(operation))).await
     }
 
-    /// Returns a greater fencing token under a grant, or `None` if the grant has ended. Retries until the cluster
-    /// responds.
+    /// Returns a fencing token for the next instance of a sharded actor. `grant` is the token with which this session
+    /// was granted the actor's shard. The new token is greater, and stays valid as long as that grant.
+    ///
+    /// Returns `None` if the session has lost the shard. Retries until the cluster responds.
     #[cfg(feature = "ractor-0-16")]
     pub(super) async fn next_token(&self, grant: Fence) -> Result<Option<Fence>, Error> {
         let action = ShardAction::NextToken(grant);
         let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
         match self.request::<protocol::Revision>(CallWork::Write(Operation::Shards(operation))).await {
             Ok(token) => Ok(Some(token.into())),
-            // The cluster is older than version 11. Its condition `held` accepts only the grant's own token, so the
-            // next instance could not save its state with any other.
+            // A cluster older than version 11 cannot issue further tokens. When an actor saves its state, such a
+            // cluster accepts only the token with which the shard was granted, so the next instance reuses that token.
             Err(Error::Invalid(_)) => Ok(Some(grant)),
             Err(Error::NotFound) => Ok(None),
             Err(why) => Err(why),

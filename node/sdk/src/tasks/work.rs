@@ -49,14 +49,14 @@ impl Client {
     }
 }
 
-/// Searches for the newest task with a key. `before` is the `next` of an unfinished search. Stops early when `timeout`
-/// has expired.
+/// Searches for the newest task with a key. If `timeout` expires first, the result has only `Newest::next`, a position
+/// in the history. The caller passes that position as `before` to continue the search.
 pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Duration) -> Result<Newest, Error> {
     // A cluster of an older version does not build replays itself, so it is asked only for the task that has the key.
     if !compat::replays::are_known(client).await? {
         return Ok(in_records(client, Query::TaskWithKey(key.to_owned())).await?.0);
     }
-    // The task in the records is the answer if it has not finished, or if no later task can have had the key. Otherwise
+    // The task in the records is the answer if it has not finished, or if `is_newest` accepts it. Otherwise
     // the history may know a later task whose record has expired.
     let (recorded, view) = in_records(client, Query::NewestWithKey(key.to_owned())).await?;
     if let Some(view) = &view
@@ -78,7 +78,8 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
         Err(_) if view.is_some() => HistoryPage::default(),
         page => page?,
     };
-    // The task with the greater id is the newer one. An empty page with `next` means that the search ran out of time.
+    // The task with the greater id is the newer one. An empty page that has a position at which to continue
+    // (`page.next`) means that the search ran out of time.
     Ok(match page.tasks.first() {
         Some(past) if Some(past.id) >= recorded.task => {
             Newest { task: Some(past.id), stage: Some(past.stage), next: None }
@@ -88,26 +89,34 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     })
 }
 
-/// Returns true if this finished task is certainly the newest for the key, so that the history need not be searched.
-/// For any other finished task, a later task may have used the key, and the record of that later task may have expired
-/// first.
+/// Returns true if this finished task counts as the newest for the key, so that the history is not searched. For any
+/// other finished task, a later task may have used the key, and the record of that later task may have expired first.
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
-    let has_key = task.definition.spec.once_key.as_deref() == Some(key);
     // A lingering record is retained only for a replay, and has released its key. So a later task may have used the key
     // since.
-    !task.definition.options.is_lingering && (has_key || task.stage == TaskStage::Done)
+    if task.definition.options.is_lingering {
+        return false;
+    }
+    // While a task holds the key, no later task can take it.
+    let holds_key = task.definition.spec.once_key.as_deref() == Some(key);
+    // A task that was found without holding the key repeats an earlier task, for example as its replay. If it is done,
+    // the key's work has succeeded, and it is accepted. That does not prove that no later task has reused the key.
+    holds_key || task.stage == TaskStage::Done
 }
 
 /// Searches the task records. Also returns the task's view, if its record still exists.
 async fn in_records(client: &Client, query: Query) -> Result<(Newest, Option<TaskView>), Error> {
     let answer = match client.read(query).await {
+        // The cluster has found the task, but its archived record is lost. The error names the task, and the id is
+        // enough to answer this search.
         Err(Error::ResultLost(task)) => return Ok((Newest { task: Some(task), ..Newest::default() }, None)),
         answer => answer?,
     };
-    // For these queries, `next` has the id of a task whose record has expired.
-    let Answer::Found { tasks, next: expired, .. } = answer else { return Err(unexpected(&answer)) };
+    // The field `next` of this answer is not a position in the history. If the task was found but its record has
+    // expired, `tasks` is empty, and the cluster uses that field for the task's id.
+    let Answer::Found { tasks, next: expired_task, .. } = answer else { return Err(unexpected(&answer)) };
     let (task, stage) = tasks.first().map(|view| (view.id, view.state.stage())).unzip();
-    Ok((Newest { task: task.or(expired), stage, next: None }, tasks.into_iter().next()))
+    Ok((Newest { task: task.or(expired_task), stage, next: None }, tasks.into_iter().next()))
 }
 
 #[cfg(test)]

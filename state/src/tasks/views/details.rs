@@ -30,7 +30,8 @@ numbered! {
         pub task: TaskId,
         /// Its stage.
         pub stage: TaskStage,
-        /// Its definition. The plan has only the limits, and none if the task is done or cancelled.
+        /// Its definition. In `definition.plan`, only the limits are filled in, and not even those if the task is done
+        /// or cancelled. For the times and tasks that it still waits for, see the field `plan` below.
         pub definition: TaskDefinition,
     } and {
         /// Its state, output and history. Only with [`TaskPart::View`].
@@ -77,8 +78,8 @@ numbered! {
         /// The time until which it is retained for replay if memory allows, if that is beyond its retention period.
         /// Only with [`TaskPart::View`].
         30, V9 => pub lingers_until: Option<ClusterTime>,
-        /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with
-        /// [`TaskPart::View`].
+        /// The dead tasks that waited for this task, or for an earlier task that it replays, directly or through other
+        /// such tasks. Those that have a replay are left out. At most 100, and only with [`TaskPart::View`].
         31, V9 => pub dead_followers: Vec<TaskId>,
         /// True if a client has saved the output of this member of a job, and no task that depends on it needs it.
         32, V9 => pub is_delivered: bool,
@@ -90,8 +91,9 @@ numbered! {
         35, V9 => pub needs_resume: bool,
         /// True if it waits, and its job is paused.
         36, V9 => pub is_job_paused: bool,
-        /// The first 256 bytes of its input. For a command, even a done one, they come from the JSON array of its
-        /// words. Only with [`TaskPart::Row`] and [`TaskPart::View`].
+        /// The first 256 bytes of its input or, if it runs a command, of the command line as a JSON array of words. The
+        /// input is dropped when a task is done, but the beginning of a command line is kept. Only with
+        /// [`TaskPart::Row`] and [`TaskPart::View`].
         37, V9 => pub input_start: Option<Box<[u8]>>,
         /// True if its steps have children. Only with the same parts.
         38, V9 => pub has_children: bool,
@@ -182,22 +184,7 @@ impl Tasks {
         if part == TaskPart::Input {
             // A purge sets the retention period to zero, which a replay must not inherit.
             definition.spec.keep = self.keep_before_purge(task);
-            // Clear the options in which the state records what has happened to this task, such as its restarts. A
-            // client of version 8 does not know them, and would copy them into its replay.
-            definition.options = Options {
-                origin: None,
-                is_lingering: false,
-                key_round: 0,
-                restarts: 0,
-                is_patient: false,
-                is_begun_run: false,
-                was_paused: false,
-                undone_step: None,
-                ..definition.options
-            };
-            definition.options.granted_gpus.clear();
-            definition.options.declines.clear();
-            definition.options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
+            clear_recorded_facts(&mut definition.options);
         } else {
             definition.clear_input();
             // A task repeats earlier work if it is a replay, or has a predecessor in its chain of replays and retries.
@@ -255,4 +242,29 @@ impl Tasks {
         }
         Some(details)
     }
+}
+
+/// Clears the options that the state has set to record facts about one task, as opposed to the submitter's choices.
+///
+/// A client builds a replay by copying the options, and these facts do not describe the new task. A client of version 8
+/// does not know these fields, so it cannot clear them itself.
+fn clear_recorded_facts(options: &mut Options) {
+    // The task's relation to earlier tasks: the original that it repeats, and the earlier uses of its idempotency key.
+    options.origin = None;
+    options.key_round = 0;
+
+    // Its role as an undo task: the step that it undoes, and the longer retries that it gets for that.
+    options.undone_step = None;
+    options.is_patient = false;
+
+    // The events of its own life: restarts, pauses, retention for replay, and the GPUs and workers of its attempts.
+    options.restarts = 0;
+    options.is_begun_run = false;
+    options.was_paused = false;
+    options.is_lingering = false;
+    options.granted_gpus.clear();
+    options.declines.clear();
+
+    // Its permission, as a failure hook, to read the record of the failed task.
+    options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
 }

@@ -4,6 +4,9 @@
 //! memory that it needs is held by tasks that wait for their children. The task then returns its permit, so that other
 //! tasks can use it, and is called blocked.
 //!
+//! A task under a limit also gets no permit while an operator has paused its kind. The state treats both cases alike,
+//! as `PermitStage::Paused`, so "blocked" in this file includes these tasks.
+//!
 //! A task without its permits is not in the queues from which the master assigns tasks. But the master must still
 //! reserve resources for it, so `WaitingTasks`, the master's view of the waiting tasks, includes this separate list.
 
@@ -17,12 +20,12 @@ use crate::tasks::features::limits::permits::{PermitStage, Permits};
 use crate::tasks::records::stored_task::StoredTask;
 use crate::types::TaskId;
 
-/// The tasks that have no permits because no worker can run them.
+/// The tasks that have no permits because no worker can run them, or because their kind is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockedTasks {
-    /// The tasks, ordered by their requirements: kind, labels and resources. Requirements also include a task's nesting
-    /// depth, which can change and is not tracked in these keys. So `blocked` reads the complete requirements from
-    /// `records`.
+    /// The tasks, grouped by kind, labels and resources. The `Requirements` in a key have only these three fields set.
+    /// The others, such as the nesting depth, have their default values, so `blocked` reads the complete requirements
+    /// from `records`.
     tasks: OrdSet<(Arc<Requirements>, TaskId)>,
     /// A copy of the state's map of all task records, which shares its memory with the original. While such a copy
     /// exists, each change of a record is more expensive. So this is empty if no task is blocked.
@@ -58,10 +61,10 @@ impl WaitingTasks {
         })
     }
 
-    /// Returns true if this task is blocked, or takes no permits because its kind is paused.
+    /// Returns true if this task is blocked: it gets no permits because no worker can run it, or its kind is paused.
     pub fn is_blocked(&self, task: TaskId) -> bool {
-        // `limited` has all tasks that name a limit, each with its progress towards its permits. The stage `Paused`
-        // covers the blocked tasks, and also the tasks whose kind an operator has paused.
+        // The list above is not indexed by id. So this borrows a map from `slot_bound`, which tracks the tasks that may
+        // be assigned only to a free slot. Its map `limited` has every task under a limit, with its `PermitStage`.
         self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == PermitStage::Paused)
     }
 }

@@ -45,14 +45,14 @@ use crate::tasks::outputs::{CopiedPrefix, OutputError};
 
 /// A reader of the results of a job.
 pub(super) struct Attachment<'a> {
-    job: &'a JobHandle,
+    handle: &'a JobHandle,
     printer: &'a LinePrinter,
     if_missing: IfMissing,
     /// The line at which the outputs begin.
     from: u64,
     next: NextLine,
     /// The tasks of the printed lines, in order. The last one is the task before `next`.
-    printed: Vec<Option<TaskId>>,
+    printed_tasks: Vec<Option<TaskId>>,
     counts: LineCounts,
     /// True if a line was reported because its output is missing.
     has_missed: bool,
@@ -64,6 +64,14 @@ pub(super) enum IfMissing {
     Report,
     /// The line runs again, unless it was delivered or the job was stopped. This is for tasks that may run twice.
     Remake,
+}
+
+/// The result of trying to print one line.
+enum PrintOutcome {
+    /// The line is counted, and its output or its error is printed.
+    Printed,
+    /// The output is missing or damaged for this reason, and the line has to run again.
+    MustRunAgain(Diagnostic),
 }
 
 /// The first line that is not printed completely.
@@ -80,15 +88,15 @@ struct NextLine {
 }
 
 impl<'a> Attachment<'a> {
-    pub(super) fn new(job: &'a JobHandle, printer: &'a LinePrinter, if_missing: IfMissing, from: u64) -> Self {
+    pub(super) fn new(handle: &'a JobHandle, printer: &'a LinePrinter, if_missing: IfMissing, from: u64) -> Self {
         let next = NextLine { line: from, ..NextLine::default() };
         Self {
-            job,
+            handle,
             printer,
             if_missing,
             from,
             next,
-            printed: Vec::new(),
+            printed_tasks: Vec::new(),
             counts: LineCounts::default(),
             has_missed: false,
         }
@@ -96,19 +104,19 @@ impl<'a> Attachment<'a> {
 
     /// Prints all lines and a summary, and returns the exit code.
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
-        let JobHandle { name, cluster, output, .. } = self.job;
+        let JobHandle { name, cluster, output, .. } = self.handle;
         // The unfinished task that holds up the printing, and the progress that it has last reported.
         let awaited = OpenTasks::default();
         let task_progress = RefCell::new(None);
         // If this process is itself the command of a task, this guard tells its worker about the wait.
         let mut waiting = WaitGuard::begin();
         // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
-        self.printer.outputs.keep_receipts(self.job.identity());
-        let acknowledgements = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
+        self.printer.outputs.keep_receipts(self.handle.identity());
+        let acknowledgements = PendingAcknowledgements::new(self.handle, self.printer.folder.as_ref());
 
         // Print all lines. The other branches run alongside, and only a closed pipe ends the printing early.
-        let printed = tokio::select! {
-            printed = self.print_all(&acknowledgements, &awaited, &task_progress) => printed,
+        let printing = tokio::select! {
+            result = self.print_all(&acknowledgements, &awaited, &task_progress) => result,
             () = acknowledgements.keep_sending() => unreachable!("it never ends"),
             // The reader of stdout has closed the pipe.
             exit = unread() => return Ok(exit),
@@ -118,7 +126,7 @@ impl<'a> Attachment<'a> {
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
         let mut job =
-            printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
+            printing.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
         acknowledgements.finish().await;
         self.printer.warn_of_other_files(self.from);
 
@@ -141,7 +149,7 @@ impl<'a> Attachment<'a> {
 
         // Print the summary, and the hints for failed lines and missing outputs.
         let exit = self.counts.finish(output);
-        view::note_retry(&job, self.job).await;
+        view::note_retry(&job, self.handle).await;
         if self.has_missed {
             output.note(format!("`tenure job retry --missing {}{flag}` recreates the missing outputs", quoted(name)));
         }
@@ -150,14 +158,14 @@ impl<'a> Attachment<'a> {
 
     /// Returns the printed lines that have got another task since, and updates `job` to its latest state.
     async fn retried_lines(&self, job: &mut Job) -> Result<Vec<u64>, Diagnostic> {
-        let (mut unchecked, mut lines) = (self.printed.iter(), Vec::new());
+        let (mut unchecked, mut lines) = (self.printed_tasks.iter(), Vec::new());
         // The printed tasks have consecutive numbers that end before `self.next`. List them again from the first, and
         // compare their ids in order.
-        let mut next = Some(self.next.number - self.printed.len() as u64);
+        let mut next = Some(self.next.number - self.printed_tasks.len() as u64);
         while let Some(from) = next.filter(|&from| from < self.next.number) {
-            let page = self.job.brief_tasks(from).await?;
-            for (task, printed) in page.tasks.iter().zip(&mut unchecked) {
-                if parse::task(&task.id).ok() != *printed {
+            let page = self.handle.brief_tasks(from).await?;
+            for (task, printed_id) in page.tasks.iter().zip(&mut unchecked) {
+                if parse::task(&task.id).ok() != *printed_id {
                     lines.push(numbering::line_of(task).number);
                 }
             }
@@ -166,8 +174,8 @@ impl<'a> Attachment<'a> {
         Ok(lines)
     }
 
-    /// Prints page after page, and returns the job. Stores the task that it waits for in `awaited`, and shows that
-    /// task's progress from `task_progress`.
+    /// Prints page after page, and returns the job's latest state. Stores the task that it waits for in `awaited`, and
+    /// shows that task's progress from `task_progress`.
     async fn print_all(
         &mut self,
         acknowledgements: &PendingAcknowledgements<'_>,
@@ -175,15 +183,15 @@ impl<'a> Attachment<'a> {
         task_progress: &RefCell<Option<String>>,
     ) -> Result<Job, Diagnostic> {
         let mut progress_line = ProgressLine::default();
-        let (job, from) = (self.job, self.from);
+        let (handle, from) = (self.handle, self.from);
         // With `--results`, finished lines are saved ahead of their turn whenever the next line to print is unfinished.
         // `wait` is the time for which a request for a page waits for that line.
         let (mut saver, wait) =
             if self.printer.folder.is_some() { (Some(Saver::new()), Saver::WAIT) } else { (None, LONG_POLL) };
         // Translate the first wanted line into the number of a task.
-        self.next.number = job.with_retries(|| numbering::first_from(job, from)).await?;
+        self.next.number = handle.with_retries(|| numbering::first_from(handle, from)).await?;
         loop {
-            let page = self.job.ended_tasks(self.next.number, wait).await?;
+            let page = self.handle.ended_tasks(self.next.number, wait).await?;
             let is_page_complete = self.print_page(&page, acknowledgements).await?;
             if is_page_complete && page.next.is_none() {
                 return Ok(page.job);
@@ -191,11 +199,11 @@ impl<'a> Attachment<'a> {
             // Show the progress of the job, and of the task for which the output waits.
             *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
             let suffix = task_progress.borrow().as_ref().map(|text| format!("; {text}")).unwrap_or_default();
-            progress_line.show(&(view::progress(&page.job) + &suffix), &self.job.output);
+            progress_line.show(&(view::progress(&page.job) + &suffix), &self.handle.output);
             // An empty page means that the next line is unfinished, so use the time to save later lines.
             if let Some(saver) = saver.as_mut().filter(|_| page.tasks.is_empty()) {
                 saver
-                    .save_from(self.next.number, job, &page.job, |task| self.save_early(task, acknowledgements))
+                    .save_from(self.next.number, handle, &page.job, |task| self.save_early(task, acknowledgements))
                     .await?;
             }
         }
@@ -222,10 +230,11 @@ impl<'a> Attachment<'a> {
         page: &JobTasks,
         acknowledgements: &PendingAcknowledgements<'_>,
     ) -> Result<bool, Diagnostic> {
-        let (job, printer) = (self.job, self.printer);
+        let (handle, printer) = (self.handle, self.printer);
         // A job has a message only if it was stopped.
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
-        // A job that was still being uploaded may have got lines before the first wanted one.
+        // Skip the lines before `from`. If the upload had not reached that line when the reader started, the reader
+        // began at the next task to be uploaded, which may belong to an earlier line.
         let unwanted = page.tasks.iter().take_while(|task| numbering::line_of(task).number < self.from).count();
         self.next.number += unwanted as u64;
         let tasks = &page.tasks[unwanted..];
@@ -238,52 +247,58 @@ impl<'a> Attachment<'a> {
             let may_remake = may_remake && ended.may_be_remade();
             if is_unstarted(task) {
                 self.counts.add_unstarted();
-            } else if let Some(remake_reason) = self.print(&mut ended, fetched, may_remake).await? {
-                // The line could not be printed, and has to run again.
-                printer.note_remake(&ended, &remake_reason);
+            } else if let PrintOutcome::MustRunAgain(reason) = self.print(&mut ended, fetched, may_remake).await? {
+                printer.note_remake(&ended, &reason);
                 // A lost node usually held many outputs. Retry all missing lines of this page together, so that they
                 // run in parallel.
                 let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
                 let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 missing.push(task);
                 // `naming` builds a request for exactly these tasks. `with_retries` repeats the request, not the tasks.
-                job.with_retries(|| job.retry(retry::naming(&missing, RetryJob::default()))).await?;
+                handle.with_retries(|| handle.retry(retry::naming(&missing, RetryJob::default()))).await?;
                 self.next.remakes += 1;
                 return Ok(false);
             }
-            self.printed.push(parse::task(&task.id).ok());
+            self.printed_tasks.push(parse::task(&task.id).ok());
             let line = ended.task.line.number.saturating_add(1);
             self.next = NextLine { number: number + 1, line, ..NextLine::default() };
         }
         Ok(true)
     }
 
-    /// Prints and counts a line, and returns `None`. But if its output is missing or damaged and `may_remake` is true,
-    /// returns the reason why the line must run again. `fetched` is the result of fetching that output in advance.
+    /// Prints and counts a line, unless its output is missing or damaged and `may_remake` is true. `fetched` is the
+    /// result of fetching that output in advance. An error concerns the whole job.
     async fn print(
         &mut self,
         ended: &mut EndedLine,
         fetched: Result<(), OutputError>,
         may_remake: bool,
-    ) -> Result<Option<Diagnostic>, Diagnostic> {
-        // Handles the result of fetching or printing the output. Returns the reason if the line is to run again.
-        // Otherwise `note` stores an error of this line for its report, and returns an error that concerns all lines.
-        let mut check_transfer = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
-            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => Ok(Some(why)),
-            transfer => {
-                self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
-                ended.note(transfer).map(|()| None)
+    ) -> Result<PrintOutcome, Diagnostic> {
+        match fetched {
+            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => {
+                return Ok(PrintOutcome::MustRunAgain(why));
             }
-        };
-        if let Some(why) = check_transfer(ended, fetched)? {
-            return Ok(Some(why));
+            other => self.note_transfer(ended, other)?,
         }
-        let printed = self.printer.print(ended, &mut self.next.copied).await;
-        let remake_reason = check_transfer(ended, printed)?;
-        if remake_reason.is_none() {
-            self.printer.report(ended, &mut self.counts);
+
+        // Copying the output can fail in the same ways as fetching it.
+        let copied = self.printer.print(ended, &mut self.next.copied).await;
+        match copied {
+            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => {
+                return Ok(PrintOutcome::MustRunAgain(why));
+            }
+            other => self.note_transfer(ended, other)?,
         }
-        Ok(remake_reason)
+
+        self.printer.report(ended, &mut self.counts);
+        Ok(PrintOutcome::Printed)
+    }
+
+    /// Records the result of fetching or printing an output. An error that concerns only this line is stored in `ended`
+    /// for the line's report. An error that concerns the whole job is returned.
+    fn note_transfer(&mut self, ended: &mut EndedLine, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
+        self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
+        ended.note(transfer)
     }
 }
 
