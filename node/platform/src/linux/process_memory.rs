@@ -5,6 +5,11 @@
 //!
 //! The *share* of a process is its proportional set size (PSS): each page counts divided by the number of processes
 //! that map it. So the shares of a command's processes add up to its memory, with each shared page counted once.
+//!
+//! Two kinds of pages count: anonymous pages, such as the heap, and the command's own shared memory, such as a file
+//! that it has created in `/dev/shm`. They are read from three files in `/proc/PID`: `smaps` lists each mapping,
+//! `smaps_rollup` has the sums of all mappings, and `status` has rough counters without shares. A process that has
+//! made itself non-dumpable, to forbid core files, hides the first two. Its share then counts as zero.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -18,12 +23,15 @@ use super::{kib, machine, read};
 /// `begun`.
 pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
     let read_all = || processes.iter().map(|&id| ProcessMemory::of(id, begun));
-    // The share of a process that ends passes to the others, so a single reading could count it twice.
+    // A single reading can count pages twice, so each process counts with the smaller of two readings:
+    // * If a process ends after it was read, its share passes to the processes that are read later.
+    // * A child that was created by `vfork` shows all of its parent's memory until it calls `exec`. The pause gives it
+    //   time to do so.
     let first: Vec<ProcessMemory> = read_all().collect();
     thread::sleep(BETWEEN_READINGS);
     let shares = read_all().zip(&first).map(|(second, first)| second.share.min(first.share)).sum();
-    // The sum can be too low, because a process may hide its share. The command owns at least the anonymous pages of
-    // its largest process.
+    // The sum can be too low, because a non-dumpable process hides its share. The command owns at least the anonymous
+    // pages of its largest process.
     first.iter().map(|pages| pages.anonymous).fold(shares, u64::max)
 }
 
@@ -32,47 +40,55 @@ pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
 struct ProcessMemory {
     /// Its anonymous pages, also those that it shares after a `fork`.
     anonymous: u64,
-    /// All its own pages, each divided by the number of processes that have it.
+    /// Its share of the anonymous pages, plus its share of the command's shared memory.
     share: u64,
 }
 
 impl ProcessMemory {
     fn of(id: Pid, begun: SystemTime) -> Self {
         let file = |name| read(&format!("/proc/{id}/{name}"));
-        let own_shared = || {
+        let read_shmem_share = || {
             let mounts = read("/proc/self/mountinfo");
             writable_share(&file("smaps"), |name| belongs_to_command(name, &mounts, begun))
         };
-        // A process that forbids core files shows only its counters.
-        Self::parse(&file("smaps_rollup"), own_shared)
+        // If `smaps_rollup` cannot be read, as for a non-dumpable process, only the counter in `status` is left.
+        Self::parse(&file("smaps_rollup"), read_shmem_share)
             .unwrap_or_else(|| Self { anonymous: kib(&file("status"), "RssAnon:").unwrap_or_default(), share: 0 })
     }
 
-    /// Reads the text of a file `smaps_rollup`. `own_shared` returns the process's share of the shared memory that
-    /// belongs to the command. It is called only if the process may have shared memory.
-    fn parse(rollup: &str, own_shared: impl FnOnce() -> u64) -> Option<Self> {
+    /// Reads the text of a file `smaps_rollup`. `read_shmem_share` returns the process's share of the shared memory
+    /// (shmem) that belongs to the command. It is called only if the process may have shared memory.
+    fn parse(rollup: &str, read_shmem_share: impl FnOnce() -> u64) -> Option<Self> {
         let size = |name| kib(rollup, name);
         let anonymous = size("Anonymous:")?;
         // Kernels before 5.3 have only the total share, `Pss`, which includes files. Subtracting all resident pages
         // that are not anonymous gives a lower bound.
-        let share = size("Pss_Anon:").or_else(|| Some((size("Pss:")? + anonymous).saturating_sub(size("Rss:")?)))?;
-        let shared = if size("Pss_Shmem:") == Some(0) { 0 } else { own_shared() };
+        let anonymous_share =
+            size("Pss_Anon:").or_else(|| Some((size("Pss:")? + anonymous).saturating_sub(size("Rss:")?)))?;
+        let shmem_share = if size("Pss_Shmem:") == Some(0) { 0 } else { read_shmem_share() };
         // Pages that were given back with `MADV_FREE` stay until the kernel needs them.
         let freed = size("LazyFree:").unwrap_or_default();
-        Some(Self { anonymous: anonymous.saturating_sub(freed), share: share.saturating_sub(freed) + shared })
+        let share = anonymous_share.saturating_sub(freed) + shmem_share;
+        Some(Self { anonymous: anonymous.saturating_sub(freed), share })
     }
 }
 
-/// Returns the bytes of the shared, writable mappings for whose names `counts` returns true, in the text of a file
-/// `smaps`.
+/// Returns a process's share, in bytes, of the shared, writable mappings for whose names `counts` returns true. `smaps`
+/// is the content of its file `smaps`.
+///
+/// A process cannot write data through a read-only mapping, so those pages may belong to another program.
 fn writable_share(smaps: &str, counts: impl Fn(&str) -> bool) -> u64 {
     let (mut lines, mut sum) = (smaps.lines(), 0);
     while let Some(line) = lines.next() {
-        // A mapping begins with its addresses, permissions, offset, device, inode and name.
-        let mut words = line.splitn(6, ' ');
-        if matches!(words.nth(1), Some("rw-s" | "rwxs" | "-w-s"))
-            && words.nth(3).map(str::trim_start).is_some_and(&counts)
-        {
+        // A mapping begins with a line such as `7f00-7f80 rw-s 00000000 00:1f 7    /dev/shm/data`. Lines with its sizes
+        // follow. The `s` in the permissions means that it is shared.
+        let mut columns = line.splitn(6, ' ');
+        let (_addresses, permissions) = (columns.next(), columns.next());
+        if !matches!(permissions, Some("rw-s" | "rwxs" | "-w-s")) {
+            continue;
+        }
+        let (_offset, _device, _inode, name) = (columns.next(), columns.next(), columns.next(), columns.next());
+        if name.map(str::trim_start).is_some_and(&counts) {
             sum += lines.find_map(|line| kib(line, "Pss:")).unwrap_or_default();
         }
     }
@@ -96,7 +112,7 @@ const WITHOUT_FILE: [&str; 4] = ["/dev/zero", "/memfd:", "/SYSV", "[anon_shmem:"
 /// The longest tick of the clock that gives files their times.
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(10);
 
-/// Pause between the two readings of the shares, in which a new child can start its program.
+/// Pause between the two readings of the shares, in which a new child can call `exec`.
 const BETWEEN_READINGS: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

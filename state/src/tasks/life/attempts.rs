@@ -95,16 +95,18 @@ impl Tasks {
 
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
         let changes_defaults = record.options.defaults() != defaults;
-        // If the record had to be unpacked for reading, that copy is passed to `open`, which then need not unpack it
-        // again.
-        let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
+        // Reading a packed record has made an unpacked copy. To save unpacking it again, the first call of `open` below
+        // takes that copy. The record then stays open, so a second call needs no copy and sees the changes.
+        let mut unpacked_copy = if let Cow::Owned(record) = record { Some(record) } else { None };
+
         // A task is on *standby* if it has returned its permits because it found no worker. It must take them again.
+        // This changes the permits, but not the task's record, so the copy stays valid.
         if self.is_on_standby(attempt.task) {
             self.end_standby(attempt.task, step)?;
         }
         // The record stores this worker's defaults, and the GPUs of the last few attempts.
         if changes_defaults || !gpus.is_empty() {
-            let mut options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
+            let mut options = self.records.open(attempt.task, unpacked_copy.take())?.options.unpack();
             options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
             if options.granted_gpus.len() > MAX_PAST {
                 options.granted_gpus.pop_first();
@@ -114,7 +116,7 @@ impl Tasks {
         }
 
         // Record the grant, and tell the master.
-        let record = self.records.open(attempt.task, unpacked)?;
+        let record = self.records.open(attempt.task, unpacked_copy)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;
         // The fate of the new attempt begins as `Held`.
@@ -230,8 +232,8 @@ impl Tasks {
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
         let is_in_doubt = self.is_in_doubt(id);
         self.end(id, grant, state, Ender::Cluster(ProcessStatus::MayRun), step);
-        // A retry of the job would repeat a task that may already have run. The mark `Replay` covers such retries, too:
-        // it makes the new task wait for an operator's decision.
+        // Retrying the job would submit this task again, although it may already have run. The mark `Replay` makes any
+        // new task that repeats this one, as a replay or as a job's retry, wait for an operator's decision.
         if is_in_doubt && self.jobs.has(id) {
             self.mark_in_doubt(id, InDoubtMark::Replay);
         }
@@ -435,8 +437,8 @@ impl Tasks {
         let failure_history = self.live_record(id).ok().and_then(|record| record.failure_history(&self.runners));
         let attempt = Attempt { task: id, number: grant.number };
         step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, failure_history });
-        // `returned` is the queue of tasks that wait for a further attempt. If this task has not entered it, `HeldBack`
-        // tells the master not to place the task yet.
+        // `transit` has put the task into `returned`, the queue for further attempts, unless something holds it back,
+        // such as a permit that it must take again. In that case, `HeldBack` tells the master not to place it yet.
         if !self.queues.returned().contains(&id) {
             step.changes.push(ClusterChange::HeldBack(id));
         }
@@ -455,8 +457,10 @@ impl Tasks {
     ) {
         let (has_result, is_dead) = (matches!(state, TaskState::Done { .. }), state.stage().is_dead());
         let by_worker = ender == Ender::Worker;
-        // In version 3, workers do not confirm that an attempt has stopped, so the task waits for a fixed time instead.
-        let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+        // Cluster version 3 never uses `self.stopping`, because its workers do not confirm that an attempt has stopped.
+        // Instead, the first undo task of a revoked attempt is delayed by a fixed time.
+        let needs_fixed_pause = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+        let undo_pause = if needs_fixed_pause { UNDO_PAUSE } else { Duration::ZERO };
 
         if let Some(grant) = grant {
             // If the handler may still run, the attempt enters `self.stopping` until it is known to have stopped.
@@ -476,31 +480,44 @@ impl Tasks {
             self.pass_on_signals(id, step);
         }
         if is_dead {
-            // If this task is a replay, and a client has submitted the same work again while it ran, that newer task
-            // counts as the replay of this one.
+            // A *replay* runs a failed or lost task again. Suppose that this task is one, and that a client has
+            // meanwhile submitted the same work under the original's idempotency key. That newer task is recorded as
+            // the replay of this one, so that replaying this one does not run the work a second time.
             self.yield_to_resubmission(id);
             // Submit the task's failure hook, if it has one.
             self.report_death(id, step);
         }
 
-        // The rest concerns undo tasks, which must not start while the attempt may still run. In that case they are
-        // submitted when it has stopped.
-        if self.stopping.has(id) {
-            return;
+        // Undo tasks must not start while the attempt is stopping. In that case they are submitted when it has stopped.
+        if !self.stopping.has(id) {
+            self.start_undo_after_end(id, has_result, grant.is_some(), undo_pause, step);
         }
+    }
+
+    /// Submits the undo task that is due after a task has ended, if there is one. `had_attempt` is true if the task had
+    /// a live attempt when it ended. The first undo task of that attempt starts after `pause`.
+    fn start_undo_after_end(
+        &mut self,
+        id: TaskId,
+        has_result: bool,
+        had_attempt: bool,
+        pause: Duration,
+        step: &mut Step<'_>,
+    ) {
         // *Undo records* are the definitions of the undo tasks that the attempt has registered.
         if has_result && !is_on(Bug::UndoesResults) {
             // Nothing needs to be undone after a success, so drop the undo records and their in-doubt mark.
             self.undo.forget(id);
             self.in_doubt.settle_undo(id);
-        } else if grant.is_some() && !self.workflows.is_closing(id) {
-            // The attempt has ended without a result, so submit its last undo record as a task.
-            let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
+        } else if had_attempt && !self.workflows.is_closing(id) {
+            // Case 1: the task has no result and is not closing. Submit its attempt's last undo record as a task.
             self.undo_next(id, ClusterTime::NEVER, pause, step);
         }
-        // A closing task submits its undo tasks here instead, because they must wait until its children have stopped.
+        // Case 2: the task is closing, which it may also be after a success. Once its children have stopped, this call
+        // submits its next undo task or ends the closing. It does nothing for a task that is not closing.
         self.continue_closing(id, step);
-        // If this task is itself an undo task, the task whose work it undoes gets its next undo task or attempt.
+        // Case 3, which can coincide with the others: the task is itself an undo task. The task whose work it undoes
+        // gets its next undo task or attempt. This call does nothing for other tasks.
         self.follow_undo(id, step);
     }
 }

@@ -17,8 +17,9 @@ been renamed causes a warning, which is added to the list ``remarks``. There are
 * The caller's :func:`claim_positions` writes ``enums`` and ``tuples``. The receiver's :func:`check_positions` compares
   each class with its own version of that class. ``checksum`` covers the names of all members of an enum.
 * The caller's :func:`claim_held_classes` writes ``places``, which says which argument or field holds which class. The
-  receiver's :func:`check_held_classes` needs it if a deployment has annotated one argument with another class, and has
-  kept the old class unchanged for other uses.
+  receiver's :func:`check_held_classes` compares them with its own annotations. Suppose that a deployment changes
+  ``paint(c: Color)`` to ``paint(c: Shade)``, and keeps ``Color`` for other uses. ``Color`` is unchanged and passes
+  ``check_positions``, but the ``1`` in this argument would be read as a ``Shade``.
 
 The parameter ``annotated`` always has the classes to which the annotations of the task function lead in this process.
 ``is_annotated`` says whether a class was among them at the caller.
@@ -66,10 +67,24 @@ def check_positions(claims: Claims, annotated: Collection[type], remarks: Remark
     """Raise :class:`ValueError` if a member or a field of the caller has another position in this process."""
     enums, tuples = claims.get("enums", {}), claims.get("tuples", {})
     for name, enum in enums.items():
-        classes = _counterparts(name, enum["members"], enum["is_annotated"], annotated, enums, _members_of)
+        classes = _own_versions(
+            name,
+            sent_names=enum["members"],
+            was_annotated_at_caller=enum["is_annotated"],
+            annotated=annotated,
+            sent_class_names=enums.keys(),
+            names_of=_members_of,
+        )
         _check_any(_check_enum, enum, classes, remarks)
     for name, named_tuple in tuples.items():
-        classes = _counterparts(name, named_tuple["fields"], named_tuple["is_annotated"], annotated, tuples, _fields_of)
+        classes = _own_versions(
+            name,
+            sent_names=named_tuple["fields"],
+            was_annotated_at_caller=named_tuple["is_annotated"],
+            annotated=annotated,
+            sent_class_names=tuples.keys(),
+            names_of=_fields_of,
+        )
         _check_any(_check_tuple, named_tuple, classes, remarks)
 
 
@@ -93,29 +108,40 @@ def claim_held_classes(values: Iterable[AnnotatedValue], claims: Claims) -> None
 def check_held_classes(values: Iterable[AnnotatedValue], claims: Claims, remarks: Remarks) -> None:
     """Raise :class:`ValueError` if a value is annotated with another class here, in which it means something else."""
     enums, tuples = claims.get("enums", {}), claims.get("tuples", {})
-    for key, classes, _ in values:
-        held = claims.get("places", {}).get(key, {})
-        # `held` has the classes that the caller has sent in this argument or field. Each one that our annotation does
-        # not name is compared with the classes that the annotation names instead.
-        for name in sorted(held.keys() - {*map(name_of, classes)}):
-            others = [cls for cls in classes if name_of(cls) not in held]
+    for key, own_classes, _ in values:
+        # The classes that the caller has sent in this argument or field, such as `{"app:Color": ["RED"]}`.
+        sent = claims.get("places", {}).get(key, {})
+        # In the module's example, the annotation has dropped the caller's `Color`, and has added `Shade`.
+        dropped_names = sent.keys() - {*map(name_of, own_classes)}
+        for name in sorted(dropped_names):
+            added_classes = [cls for cls in own_classes if name_of(cls) not in sent]
             if name in enums:
-                # Compare only the members that were sent in this argument or field.
-                claim = enums[name].copy()
-                claim["members"] = {
-                    member: number for member, number in claim["members"].items() if member in held[name]
-                }
-                _check_any(_check_enum, claim, _closest(others, claim["members"], _members_of), remarks)
+                enum = _with_only_members(enums[name], sent[name])
+                replacements = _likely_replacements(added_classes, enum["members"], _members_of)
+                _check_any(_check_enum, enum, replacements, remarks)
             elif name in tuples:
-                _check_any(_check_tuple, tuples[name], _closest(others, tuples[name]["fields"], _fields_of), remarks)
+                replacements = _likely_replacements(added_classes, tuples[name]["fields"], _fields_of)
+                _check_any(_check_tuple, tuples[name], replacements, remarks)
 
 
-def _closest(classes: list[type], names: Collection[str], names_of: Callable[[Any], Collection[str]]) -> list[type]:
-    """Return the classes that have a member or field in ``names``.
+def _with_only_members(claim: EnumClaim, names: Collection[str]) -> EnumClaim:
+    """Return a copy of a claim that has only the members with these names."""
+    narrowed = claim.copy()
+    narrowed["members"] = {name: number for name, number in claim["members"].items() if name in names}
+    return narrowed
 
-    If there are none, return all enums or all named tuples among the classes, depending on ``names_of``.
+
+def _likely_replacements(
+    classes: list[type], sent_names: Collection[str], names_of: Callable[[Any], Collection[str]]
+) -> list[type]:
+    """Return the classes that may replace the caller's class in the annotation of one argument or field.
+
+    ``names_of`` is ``_members_of`` for enums, or ``_fields_of`` for named tuples. Classes with a member or field in
+    ``sent_names`` are preferred. If there are none, all enums or all named tuples are returned: they annotate this very
+    value, so it would be read as one of them even though they share no name with it.
     """
-    return [cls for cls in classes if {*names} & {*names_of(cls)}] or [cls for cls in classes if names_of(cls)]
+    sharing_a_name = [cls for cls in classes if {*sent_names} & {*names_of(cls)}]
+    return sharing_a_name or [cls for cls in classes if names_of(cls)]
 
 
 def _numbered(member: Enum) -> dict[str, int]:
@@ -138,19 +164,23 @@ def _may_differ_at_receiver(cls: type, annotated: Collection[type]) -> bool:
     return cls in annotated or imported_class(name_of(cls)) is cls
 
 
-def _counterparts(
+def _own_versions(
     class_name: str,
+    *,
     sent_names: Collection[str],
-    is_annotated: bool,
+    was_annotated_at_caller: bool,
     annotated: Collection[type],
-    claimed: Collection[str],
+    sent_class_names: Collection[str],
     names_of: Callable[[Any], Collection[str]],
 ) -> list[type]:
     """Return the classes of this process that may be the caller's class ``class_name``, such as ``app:Color``.
 
     ``sent_names`` are the members or fields in the caller's claim. ``names_of`` returns the members or fields of a
-    class of this process, and nothing for a class of another sort. ``claimed`` has all classes that the caller has
-    named.
+    class of this process, and nothing for a class of another sort. ``sent_class_names`` names all enums, or all named
+    tuples, in the claims.
+
+    The search covers the annotations of all arguments, most of which are unrelated to the caller's class. So if no
+    class resembles it, the result is empty and nothing is checked.
     """
     candidates = [cls for cls in annotated if names_of(cls)]
     # Prefer a class with the same full name, even if no annotation leads to it.
@@ -163,11 +193,13 @@ def _counterparts(
     if moved := [cls for cls in candidates if cls.__qualname__ == class_name.partition(":")[2]]:
         return moved
 
-    # Or it may have been renamed: the caller does not name the new class, but the two share a member or a field. That
-    # guess needs the caller's class to have been annotated, as all candidates are.
-    if not is_annotated:
+    # Or it may have been renamed. All candidates come from annotations, so a class that was in no annotation at the
+    # caller is unlikely to be among them.
+    if not was_annotated_at_caller:
         return []
-    return [cls for cls in candidates if name_of(cls) not in claimed and not {*sent_names}.isdisjoint(names_of(cls))]
+    # A renamed class has a name that the caller has not sent, but shares a member or a field with the caller's class.
+    unsent = (cls for cls in candidates if name_of(cls) not in sent_class_names)
+    return [cls for cls in unsent if not {*sent_names}.isdisjoint(names_of(cls))]
 
 
 def _check_any(check: Callable[[Any, Any], Remarks], claim: object, classes: list[type], remarks: Remarks) -> None:

@@ -79,8 +79,8 @@ impl LinePosition {
         Self { priority: Reverse(priority), turn: u64::MAX, task: TaskId(u64::MAX) }
     }
 
-    /// Returns true if the position comes before all turns. A task gets this position when it moves up for its age, or
-    /// when it had found a worker but no permits (see `standby`).
+    /// Returns true if the position comes before all turns. A task gets this position when it moves up for its age
+    /// (`move_up_overtaken`), or when its limits reserve a permit for it (the *claim* in `next_seat`).
     pub(super) fn is_foremost(self) -> bool {
         self.turn == 0
     }
@@ -97,7 +97,8 @@ impl Permits {
     /// Returns the position for a task that joins the lines. A task that has waited in the lines before does not wait
     /// behind its tenant's other tasks again.
     pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, previous_stage: PermitStage) -> Option<PermitSeat> {
-        // A task from cluster version 3 has no `PermitSeat`, and gets none.
+        // Every task gets a provisional `PermitSeat` when it is submitted, except in cluster version 3. A task from
+        // that version never gets one.
         task.seat?;
         let priority = task.priority;
         // A task that has missed its chance to start, for example because its permits were gone when it found a worker,
@@ -111,9 +112,12 @@ impl Permits {
         let lowest_turn = u64::from(self.version >= Version::V9);
         let begin = LinePosition { turn: lowest_turn, ..LinePosition::before(priority) };
 
-        // Find the first task with this priority, the *front*, at each of the task's limits. The tasks on *standby* are
-        // searched, too. Such a task was admitted but found no worker, and has left its permits to others. Meanwhile,
-        // the tasks that need the same workers are taken out of the lines, so its turn represents theirs.
+        // Find the first task with this priority, the *front*, at each of the task's limits.
+        //
+        // The tasks on *standby* are searched, too. Such a task was admitted, found no worker, and has left its permits
+        // to others. Until it finds one, the tasks with the same limits and workers are kept out of `lines`, but keep
+        // their turns. If only `lines` were searched, it could look empty, and new tasks would start again at turn 1
+        // and overtake all of those tasks.
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
 
@@ -124,12 +128,14 @@ impl Permits {
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
 
-        // A task that returns to the lines, for its next attempt (`Later`) or after it was admitted, joins the earliest
-        // front. Any other task goes behind all fronts, and behind its tenant's last tasks.
         let turn = match previous_stage {
+            // The task has had its turn before. It returns for its next attempt (`Later`), or was admitted but has not
+            // started. It joins the earliest front.
             PermitStage::Later(_) | PermitStage::Admitted | PermitStage::Standby => {
                 fronts.map(|front| front.turn).min().unwrap_or(lowest_turn)
             }
+            // In all other stages, the task is new, was set aside or paused, or changes its priority while it waits or
+            // runs. It goes behind all fronts, and behind its tenant's last tasks.
             _ => fronts.chain(last_of_tenant).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
         };
         Some(PermitSeat { priority, turn })
@@ -139,7 +145,10 @@ impl Permits {
     /// permits.
     pub(in crate::tasks) fn set_priority(&mut self, id: TaskId, priority: i32) {
         let Some(old) = self.tasks.get(&id).cloned() else { return };
-        // Take the task out of all indexes under its old position, and add it again under the new one.
+        // Take the task out of all indexes under its old position, and add it again under the new one. It can be in any
+        // stage, so leaving the lines is not enough. `leave_stage` and `enter_stage` update the lines or the permit
+        // counts, depending on the stage. `set_indexed` removes (`false`) or adds (`true`) its entries in the indexes
+        // of admitted and paused tasks, and of jobs.
         self.set_indexed(id, &old, old.stage, false);
         self.leave_stage(id, &old, old.stage);
         let seat = self.next_seat(id, &LimitedTask { priority, ..LimitedTask::clone(&old) }, old.stage);
@@ -176,7 +185,8 @@ impl Permits {
         let Some(oldest) = fronts.map(|front| front.task).min().filter(|oldest| *oldest < id) else { return };
         let Some(task) = self.tasks.get(&oldest).filter(|task| task.seat.is_some()).cloned() else { return };
 
-        // A position must not change within a line, so the task leaves its lines and joins them again.
+        // A position must not change within a line, so the task leaves its lines and joins them again. It was found
+        // in a line, so unlike in `set_priority`, no other stage needs to be handled.
         self.stop_waiting(oldest, &task);
         if let Some(task) = self.edit(oldest, |task| task.seat = Some(PermitSeat::first(priority))) {
             self.start_waiting(oldest, &task);
