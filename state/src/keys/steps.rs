@@ -9,7 +9,9 @@
 //! The tree shares its keys with the ordinary key-value API, whose reads and watches are called *plain*. So a key has
 //! two parts: the `Value`, which both APIs use, and the `Attributes` of the tree, such as its versions and its access
 //! list. A write prepares both parts, passes them through the checks in `with_life` and `with_bytes`, and then calls
-//! `store`, which also tells the watches. `Keys::set` stores a key without telling them.
+//! `store_and_notify`.
+//!
+//! Paths have no leading slash, so the root of the tree is the empty key (`ROOT`).
 //!
 //! # Invariants
 //!
@@ -32,6 +34,9 @@ use crate::{
     AccessList, Caller, ClusterChange, ImportedKey, Life, Permissions, Refused, Stat, Step, Stepped, TreeFault,
     TreeResult, TreeStep, is_path, parent_of,
 };
+
+/// The key of the root of the tree.
+const ROOT: &str = "";
 
 /// A transaction that is being executed.
 struct TransactionDraft<'a, 'b> {
@@ -129,7 +134,7 @@ impl TransactionDraft<'_, '_> {
             TreeStep::Set { key, value, version } => {
                 let stat = self.find(key, Permissions::WRITE)?;
                 require_version(*version, stat.version)?;
-                self.set(key, value.as_ref())
+                self.set_value(key, value.as_ref())
             }
             TreeStep::SetAccess { key, access, version } => {
                 let stat = self.find(key, Permissions::ADMIN)?;
@@ -185,14 +190,14 @@ impl TransactionDraft<'_, '_> {
         let (value, attributes) = self.with_life(&key, Value::empty(self.writing.revision), attributes, life)?;
         let (value, attributes) = self.with_bytes(&key, value, attributes, bytes)?;
         self.start_counting_children(parent_of(&key));
-        let stat = self.store(&key, value, attributes);
+        let stat = self.store_and_notify(&key, value, attributes);
         Ok(Stepped::Created(key, stat))
     }
 
-    fn set(&mut self, key: &str, bytes: Option<&Bytes>) -> Result<Stepped, TreeFault> {
+    fn set_value(&mut self, key: &str, bytes: Option<&Bytes>) -> Result<Stepped, TreeFault> {
         let value = Value { modified: self.writing.revision, ..self.value_of(key) };
         let (value, attributes) = self.with_bytes(key, value, self.keys.rewritten(key, &self.writing), bytes)?;
-        Ok(Stepped::Changed(self.store(key, value, attributes)))
+        Ok(Stepped::Changed(self.store_and_notify(key, value, attributes)))
     }
 
     fn set_access(&mut self, key: &str, access: &AccessList) -> Result<Stepped, TreeFault> {
@@ -202,17 +207,18 @@ impl TransactionDraft<'_, '_> {
         self.check_room(key, &value, &attributes)?;
         let stat = attributes.stat(&value);
         // The value has not changed, so plain watches learn of this only if the new access list reveals or hides the
-        // key. `set` stores it without telling them, and `report` tells them. A hidden key looks deleted to them.
+        // key. A hidden key looks deleted to them.
         let was_readable = self.keys.readable(key).is_some();
-        self.keys.set(key.into(), value, Some(attributes));
-        if was_readable != self.keys.readable(key).is_some() {
-            self.keys.report(key.into(), was_readable, KeyEnd::Deleted, &mut self.writing);
+        self.store_silently(key, value, attributes);
+        let is_readable = self.keys.readable(key).is_some();
+        if was_readable != is_readable {
+            self.notify_plain_watches(key, was_readable);
         }
         Ok(Stepped::Changed(stat))
     }
 
     fn delete(&mut self, key: &str, version: Option<u32>) -> Result<Stepped, TreeFault> {
-        require(!key.is_empty() && is_path(key), TreeFault::Invalid)?;
+        require(key != ROOT && is_path(key), TreeFault::Invalid)?;
         self.find(parent_of(key), Permissions::DELETE)?;
         require_version(version, self.shallow_stat(key)?.version)?;
         require(!self.keys.has_keys_below(key), TreeFault::NotEmpty)?;
@@ -223,7 +229,11 @@ impl TransactionDraft<'_, '_> {
 
     /// Stores one imported key with its original versions and dates.
     fn import(&mut self, ImportedKey { key, value: bytes, access, stat }: &ImportedKey) -> Result<(), TreeFault> {
-        require(is_path(key) && (stat.life == Life::Lasting || !key.is_empty()), TreeFault::Invalid)?;
+        require(is_path(key), TreeFault::Invalid)?;
+        if key == ROOT {
+            // The root must never be removed automatically.
+            require(stat.life == Life::Lasting, TreeFault::Invalid)?;
+        }
         // The imported versions replace the present ones, but the counter for numbered children never goes back.
         let present = self.keys.rewritten(key, &self.writing);
         let attributes = Attributes {
@@ -238,7 +248,7 @@ impl TransactionDraft<'_, '_> {
         let value = Value { created: self.value_of(key).created, ..Value::empty(self.writing.revision) };
         let (value, attributes) = self.with_life(key, value, attributes, stat.life)?;
         let (value, attributes) = self.with_bytes(key, value, attributes, bytes.as_ref())?;
-        self.store(key, value, attributes);
+        self.store_and_notify(key, value, attributes);
         Ok(())
     }
 
@@ -256,13 +266,15 @@ impl TransactionDraft<'_, '_> {
         attributes: Attributes,
         life: Life,
     ) -> Result<(Value, Attributes), TreeFault> {
-        let Life::Session(owner) = life else {
-            let is_valid = !matches!(life, Life::Idle(ttl) if !(Duration::from_millis(1)..=MAX_IDLE).contains(&ttl));
-            return require(is_valid, TreeFault::Invalid).map(|()| (value, Attributes { life, ..attributes }));
-        };
-        require(self.context.clients.require(owner).is_ok(), TreeFault::NoSession)?;
-        require(self.keys.may_own(owner, key, self.limits.owned), TreeFault::OwnsTooMuch)?;
-        Ok((Value { owner: Some(owner), ..value }, Attributes { life: Life::Lasting, ..attributes }))
+        if let Life::Idle(ttl) = life {
+            require((Duration::from_millis(1)..=MAX_IDLE).contains(&ttl), TreeFault::Invalid)?;
+        }
+        if let Life::Session(owner) = life {
+            require(self.context.clients.require(owner).is_ok(), TreeFault::NoSession)?;
+            require(self.keys.may_own(owner, key, self.limits.owned), TreeFault::OwnsTooMuch)?;
+            return Ok((Value { owner: Some(owner), ..value }, Attributes { life: Life::Lasting, ..attributes }));
+        }
+        Ok((value, Attributes { life, ..attributes }))
     }
 
     /// Sets the content of a key and updates its expiry, if the result is within the limits and the quota.
@@ -296,17 +308,32 @@ impl TransactionDraft<'_, '_> {
             return;
         }
         let is_directory = !self.keys.values.contains_key(parent);
-        self.keys.set(parent.into(), self.value_of(parent), Some(self.keys.attributes_of(parent)));
+        let (value, attributes) = (self.value_of(parent), self.keys.attributes_of(parent));
+        self.store_silently(parent, value, attributes);
         if is_directory {
-            // Plain watches see a new key. The reason `Deleted` is unused, because the key was not readable before.
-            self.keys.report(parent.into(), false, KeyEnd::Deleted, &mut self.writing);
+            // Plain reads do not see directories, so this is a new key for plain watches.
+            let was_readable = false;
+            self.notify_plain_watches(parent, was_readable);
         }
     }
 
-    fn store(&mut self, key: &str, value: Value, attributes: Attributes) -> Stat {
+    /// Stores a key, tells the watches, and returns the key's new metadata.
+    fn store_and_notify(&mut self, key: &str, value: Value, attributes: Attributes) -> Stat {
         let stat = attributes.stat(&value);
         self.keys.store(key.into(), value, Some(attributes), &mut self.writing);
         stat
+    }
+
+    /// Stores a key without telling any watch.
+    fn store_silently(&mut self, key: &str, value: Value, attributes: Attributes) {
+        self.keys.set(key.into(), value, Some(attributes));
+    }
+
+    /// Tells plain watches the present state of a key. They get its value if plain reads can see it. Otherwise they get
+    /// a deletion if the key `was_readable` before the write, and nothing if it was not.
+    fn notify_plain_watches(&mut self, key: &str, was_readable: bool) {
+        let cause_if_hidden = KeyEnd::Deleted;
+        self.keys.report(key.into(), was_readable, cause_if_hidden, &mut self.writing);
     }
 }
 

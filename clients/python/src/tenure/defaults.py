@@ -3,16 +3,19 @@
 A test can do without a cluster: a *runner* (``LocalRunner``) then runs the submitted tasks in this process.
 ``local_runner`` decides where a task goes, by the first of these that applies:
 
-1. the innermost block of :func:`using_client` or :func:`tenure.testing.immediate`;
-2. a test cluster, or a mock that was set as the default client;
-3. the immediate mode of a Django project;
-4. :func:`tenure.testing.run`, during which tasks run in this process;
-5. the cluster of the default client.
+1. The innermost ``using_runner`` block decides. :func:`tenure.testing.immediate` opens one with a runner, and
+   :func:`using_client` opens one that chooses the default client.
+2. If there is a test cluster, or the default client is a mock, the task goes to the default client.
+3. A Django project in its immediate mode runs the task with its own runner.
+4. The newest ``without_cluster`` block runs the task with its runner. :func:`tenure.testing.run` opens such a block.
+5. The task goes to the cluster of the default client.
 
-``Transport.test_place`` holds the addresses of the test cluster while there is one.
+There are two sets of defaults: one for the time while a test cluster is in use, and one for all other times.
+``_current_defaults`` chooses between them.
 
-The module has no lock, because another thread could hold it at a ``fork``. Instead, a replaceable value is the first
-item of a list, and is read with a slice such as ``[:1]``, which is atomic. A client works in both forked processes.
+The module has no lock, because another thread could hold it at a ``fork``. Instead, replaceable values are kept in
+lists and read with a slice, such as ``[:1]``. A slice is atomic, whereas another thread could empty the list between a
+test of its length and an index. A client works in both forked processes.
 """
 
 from __future__ import annotations
@@ -28,10 +31,45 @@ from .client import Client
 from .tasks import Call, task_of
 
 if TYPE_CHECKING:
+    from ._http.find import Place
     from ._immediate import LocalRunner
     from .submitted import Task
 
 T = TypeVar("T")
+
+
+class _Defaults:
+    """The default client and runner, either outside tests or for one test cluster."""
+
+    def __init__(self, test_place: Place | None) -> None:
+        #: The addresses of the test cluster that these defaults belong to, or ``None`` outside tests.
+        self.test_place = test_place
+        #: The default client is the first item. Threads that race to create it may add more.
+        self.clients: list[AsyncClient] = []
+        #: Empty outside ``using_runner`` blocks. Otherwise its only item is the choice of the innermost block: a
+        #: runner, or ``None`` for the default client.
+        self.runners: list[LocalRunner | None] = []
+
+
+_OUTSIDE_TESTS = _Defaults(None)
+
+#: The defaults of the latest test cluster. The initial value is a placeholder, which the first test cluster replaces.
+_in_test = _OUTSIDE_TESTS
+
+#: The runners of the open ``without_cluster`` blocks, from the oldest to the newest.
+_FALLBACK_RUNNERS: list[LocalRunner] = []
+
+
+def _current_defaults() -> _Defaults:
+    """Return the defaults that apply. Each test cluster begins with fresh ones, so no client leaks between tests."""
+    global _in_test
+    # `tenure.testing` sets `Transport.test_place` to the addresses of its test cluster while that is in use.
+    if (place := Transport.test_place) is None:
+        return _OUTSIDE_TESTS
+    # Compare by identity, because a later test cluster may have the same addresses as an earlier one.
+    if _in_test.test_place is not place:
+        _in_test = _Defaults(place)
+    return _in_test
 
 
 def default_client() -> Client:
@@ -99,13 +137,21 @@ async def submit_async(call: Call[T], options: Mapping[str, Any]) -> Task[T]:
 
 def local_runner() -> LocalRunner | None:
     """Return the runner for the tasks of the default client, or ``None`` if they go to that client."""
-    # The lists have at most one relevant item. A slice reads it atomically, although another thread may clear them.
-    for runner in _current_defaults().runners[:1]:
-        return runner
+    # The numbers refer to the list at the top of this module.
+    # 1. A `using_runner` block decides, even if its choice is `None`.
+    if innermost_choice := _current_defaults().runners[:1]:
+        return innermost_choice[0]
+    # 2. A test cluster or a mock receives the task through the default client.
     if Transport.test_place is not None or is_mocked():
         return None
-    # The Django project has a runner only in its immediate mode. Of the fallback runners, the newest counts.
-    return Project.current.runner() or next(iter(_FALLBACK_RUNNERS[-1:]), None)
+    # 3. A Django project has a runner only in its immediate mode.
+    if django_runner := Project.current.runner():
+        return django_runner
+    # 4. The newest `without_cluster` block supplies the runner.
+    if newest_fallback := _FALLBACK_RUNNERS[-1:]:
+        return newest_fallback[0]
+    # 5. The task goes to a real cluster.
+    return None
 
 
 def is_mocked() -> bool:
@@ -131,30 +177,3 @@ def default_async_client() -> AsyncClient:
     while not (first := clients[:1]):
         clients.append(AsyncClient(Client()))
     return first[0]
-
-
-class _Defaults:
-    """The default client and runner, either outside tests or for the one test cluster at ``test_place``."""
-
-    def __init__(self, test_place: object) -> None:
-        self.test_place = test_place
-        #: The first one counts. Threads that race to create it may add more.
-        self.clients: list[AsyncClient] = []
-        #: The runner of the innermost block, if there is a block. ``None`` sends the tasks to the default client.
-        self.runners: list[LocalRunner | None] = []
-
-
-def _current_defaults() -> _Defaults:
-    """Return the defaults that apply. Each test cluster begins with fresh ones, so no client leaks between tests."""
-    global _in_test
-    if (place := Transport.test_place) is None:
-        return _OUTSIDE_TESTS
-    if _in_test.test_place is not place:
-        _in_test = _Defaults(place)
-    return _in_test
-
-
-_OUTSIDE_TESTS = _in_test = _Defaults(None)
-
-#: The runners of the calls of :func:`tenure.testing.run` that are in progress.
-_FALLBACK_RUNNERS: list[LocalRunner] = []

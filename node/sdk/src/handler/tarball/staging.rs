@@ -2,7 +2,7 @@
 //! hidden *staging directory*, and `Staging::commit` then moves the files to their places.
 //!
 //! A file in the hidden directory is a *draft*. An entry's *note* is metadata from the node, such as its modification
-//! time there, and whether the command has written it.
+//! time there.
 //!
 //! The goal is that the files look as if the command had run on this machine.
 //!
@@ -10,10 +10,14 @@
 //! the files that the command has written do not keep the node's times. They get times just before their *arrival*
 //! here, in the order in which they were written (`new_times`).
 //!
-//! **Permissions.** The node's umask should have no effect. So `wanted_mode` takes only three facts from a returned
-//! file: whether it is executable, read-only or private. For example, 0644 becomes 0666, to which the local umask
-//! applies when the draft is created. If the file replaces a local one, it gets the local file's permissions instead,
-//! adjusted for the same three facts (`mode_after`).
+//! **Permissions.** The node's umask should have no effect. So only three facts are taken from a returned file: whether
+//! it is executable, read-only or private. `file_mask` turns them into a *mask*, the most permissions that the file may
+//! get. For example, 0644 becomes 0666. A new file gets the mask less the local umask. A file that replaces a local one
+//! gets the local file's permissions instead, adjusted to the mask (`replacement_mode`).
+//!
+//! **Local edits.** The user may edit files while the command runs, and the caller deals with that. It uses
+//! `sent_version` to tell whether a local file is still the one that was sent, and `back_up` to save one that is not.
+//! With `sent_trees` it finds the inputs that have changed since they were sent.
 //!
 //! # Invariants
 //!
@@ -70,8 +74,8 @@ pub struct StagedFile {
     pub sha256: [u8; 32],
     bytes: u64,
     draft: PathBuf,
-    /// The permissions that it would have without a umask.
-    mode: u32,
+    /// The most permissions that it may get.
+    mask: u32,
     note: Option<EntryNote>,
 }
 
@@ -91,8 +95,8 @@ pub enum SentVersion {
 /// A directory of an archive.
 #[derive(Debug)]
 struct StagedDirectory {
-    /// The permissions that it would have without a umask.
-    mode: u32,
+    /// The most permissions that it may get.
+    mask: u32,
     note: Option<EntryNote>,
 }
 
@@ -120,7 +124,7 @@ impl Staging {
                 // This entry asks to remove everything under a name, which is never done with local files.
                 TarEntry::Replacement(_) => {}
                 TarEntry::Directory { name, mode, note } => {
-                    staging.directories.insert(name, StagedDirectory { mode: mode_limit(mode, note), note });
+                    staging.directories.insert(name, StagedDirectory { mask: privacy_mask(mode, note), note });
                 }
                 TarEntry::File { name, mode, note, content } => staging.write(name, mode, note, content)?,
             }
@@ -214,26 +218,27 @@ impl Staging {
         let (new_times, mut restricted) = (self.new_times(), BTreeSet::new());
         // The times of the directories are computed now, before any move changes them. Fetching only some files again
         // must not make a directory look newly built.
-        let is_whole = files.len() == self.files.len();
-        let directory_times = self.directory_times(&new_times, is_whole);
+        let is_whole_archive = files.len() == self.files.len();
+        let directory_times = self.directory_times(&new_times, is_whole_archive);
 
         // Create the directories.
         let parents = files.iter().filter_map(|file| file.name.parent());
         // An existing directory may be a link that leads outside. That matters only if something is written there.
         let missing = self.directories.keys().map(PathBuf::as_path).filter(|name| !self.root.join(name).is_dir());
         for name in BTreeSet::from_iter(missing.chain(parents)) {
-            let mode = self.directories.get(name).map_or(MODE_BITS, |directory| directory.mode);
+            let mode = self.directories.get(name).map_or(MODE_BITS, |directory| directory.mask);
             create_inside(&self.root, name, mode).map_err(with_path(name))?;
         }
 
         // Give all drafts their times and permissions, so that an error here replaces no file.
         for file in files {
-            // A file that the command has not written keeps the time in its note.
+            // A file without a new time, such as an unchanged input, keeps the time in its note.
             if let Some(note) = file.note {
                 // Some shared file systems refuse this. The content matters more.
                 let _ = set_modified(&file.draft, new_times.local_time(note).unwrap_or(note.modified_ns));
             }
-            file.adapt_to(&self.root.join(&file.name), &mut restricted).map_err(with_path(&file.name))?;
+            file.set_group_and_permissions(&self.root.join(&file.name), &mut restricted)
+                .map_err(with_path(&file.name))?;
         }
 
         // Move the drafts to their places.
@@ -264,16 +269,18 @@ impl Staging {
     fn write(
         &mut self,
         name: PathBuf,
-        mode: u32,
+        node_mode: u32,
         note: Option<EntryNote>,
         content: EntryContent<'_>,
     ) -> io::Result<()> {
-        let (draft, mode) = (self.directory.path().join(self.files.len().to_string()), wanted_mode(mode, note));
-        let file = File::options().write(true).create_new(true).mode(mode).open(&draft)?;
+        let draft = self.directory.path().join(self.files.len().to_string());
+        let mask = file_mask(node_mode, note);
+        // The operating system applies the local umask here.
+        let file = File::options().write(true).create_new(true).mode(mask).open(&draft)?;
         let mut out = HashingWriter::new(&file);
         let bytes = content.copy_to(&mut out)?;
         file.sync_data()?;
-        self.files.push(StagedFile { name, sha256: out.finish(), bytes, draft, mode, note });
+        self.files.push(StagedFile { name, sha256: out.finish(), bytes, draft, mask, note });
         Ok(())
     }
 
@@ -281,7 +288,8 @@ impl Staging {
     /// earlier write a slightly earlier time.
     fn new_times(&self) -> NewTimes {
         let notes = self.files.iter().map(|file| file.note).chain(self.directories.values().map(|it| it.note));
-        // `is_new` marks an entry that the command has written.
+        // `is_new` means that the entry's modification time is not before the creation of the command's directory on
+        // the node. That is how a write is recognised. A copy with an old time, as from `cp -p`, does not count.
         let order = BTreeSet::from_iter(notes.flatten().filter(|note| note.is_new).map(|note| note.modified_ns));
         // Two writes get times that differ by the resolution of the local file system.
         let step_ns = resolution_ns(self.arrival_ns);
@@ -291,23 +299,29 @@ impl Staging {
 
     /// Returns the times that the directories shall have after files were moved into them. An existing directory keeps
     /// its time, unless the command has changed it and the whole archive is written.
-    fn directory_times(&self, new_times: &NewTimes, is_whole: bool) -> Vec<(PathBuf, u64)> {
+    fn directory_times(&self, new_times: &NewTimes, is_whole_archive: bool) -> Vec<(PathBuf, u64)> {
         let mut times = Vec::new();
         for (name, directory) in &self.directories {
             let Some(note) = directory.note else { continue };
-            let (path, new) = (self.root.join(name), new_times.local_time(note));
-            let old = fs::metadata(&path).ok().map(|found| modified_ns(&found));
-            // `new` is the time of the command's change to the directory, if any, and `old` its present local time.
-            let time = if is_whole { new.or(old) } else { old.or(new) };
-            times.push((path, time.unwrap_or(note.modified_ns)));
+            let path = self.root.join(name);
+            let changed_by_command = new_times.local_time(note);
+            let existing = fs::metadata(&path).ok().map(|found| modified_ns(&found));
+            let time = match (existing, changed_by_command) {
+                (Some(_), Some(changed)) if is_whole_archive => changed,
+                (Some(existing), _) => existing,
+                // The directory does not exist here yet.
+                (None, Some(changed)) => changed,
+                (None, None) => note.modified_ns,
+            };
+            times.push((path, time));
         }
         times
     }
 }
 
 impl NewTimes {
-    /// Returns the local time of a file or a directory that the command has written. It is `None` for any other entry,
-    /// and if the command has set an earlier time itself, as `cp -p` does.
+    /// Returns the local time for an entry that was modified while the command's directory existed (`is_new`). Returns
+    /// `None` for an entry with an older time, such as an unchanged input or a copy of one from `cp -p`.
     fn local_time(&self, note: EntryNote) -> Option<u64> {
         self.0.get(&note.modified_ns).copied().filter(|_| note.is_new)
     }
@@ -322,7 +336,7 @@ impl StagedFile {
 
     /// Gives the draft the permissions of the file that it replaces. If the destination's directory has the setgid bit,
     /// the draft first gets that directory's group, as a file that was created there would.
-    fn adapt_to(&self, destination: &Path, restricted: &mut BTreeSet<PathBuf>) -> io::Result<()> {
+    fn set_group_and_permissions(&self, destination: &Path, restricted: &mut BTreeSet<PathBuf>) -> io::Result<()> {
         if let Some(Ok(parent)) = destination.parent().map(fs::metadata)
             && parent.mode() & SETGID != 0
         {
@@ -331,32 +345,27 @@ impl StagedFile {
         }
         match fs::symlink_metadata(destination) {
             Ok(old) if old.is_dir() => Err(ErrorKind::IsADirectory.into()),
-            Ok(old) if old.is_file() => self.take_access(&File::open(&self.draft)?, destination, &old, restricted),
+            Ok(old) if old.is_file() => {
+                self.inherit_permissions(&File::open(&self.draft)?, destination, &old, restricted)
+            }
             _ => Ok(()),
         }
     }
 
     /// Gives `new` the permissions of the replaced file. Adds the name to `restricted` if they had to be reduced.
-    fn take_access(
+    fn inherit_permissions(
         &self,
         new: &File,
         destination: &Path,
         old: &Metadata,
         restricted: &mut BTreeSet<PathBuf>,
     ) -> io::Result<()> {
-        if !copy_access(destination, old, new, self.mode_after(old))? {
+        let mode = replacement_mode(old.mode() & MODE_BITS, self.mask);
+        let is_fully_copied = copy_access(destination, old, new, mode)?;
+        if !is_fully_copied {
             restricted.insert(self.name.clone());
         }
         Ok(())
-    }
-
-    /// Returns the permissions of a replaced file, with the changes that the command has made to them.
-    fn mode_after(&self, old: &Metadata) -> u32 {
-        let old = old.mode() & MODE_BITS;
-        // A file that was not executable may become executable for all who can read it. The mask `self.mode` then
-        // removes each permission that the returned file lacks.
-        let execute = if old & EXECUTE_BITS == 0 { (old & READ_BITS) >> 2 } else { 0 };
-        (old | execute | OWNER_WRITE) & self.mode
     }
 
     /// Renames the draft to its destination. If that is on another file system, the draft is first copied to a
@@ -375,7 +384,9 @@ impl StagedFile {
                 io::copy(&mut draft, copy.as_file_mut())?;
                 let found = draft.metadata()?;
                 match fs::symlink_metadata(destination) {
-                    Ok(old) if old.is_file() => self.take_access(copy.as_file(), destination, &old, restricted)?,
+                    Ok(old) if old.is_file() => {
+                        self.inherit_permissions(copy.as_file(), destination, &old, restricted)?;
+                    }
                     _ => copy.as_file().set_permissions(found.permissions())?,
                 }
                 let _ = copy.as_file().set_modified(found.modified()?);
@@ -388,20 +399,38 @@ impl StagedFile {
     }
 }
 
-/// Returns the permissions of a returned file without the node's umask. It may be executable, read-only or private.
-fn wanted_mode(mode: u32, note: Option<EntryNote>) -> u32 {
-    let execute = if mode & EXECUTE_BITS == 0 { 0 } else { EXECUTE_BITS };
-    let write = if mode & OWNER_WRITE == 0 { 0 } else { WRITE_BITS };
-    (READ_BITS | write | execute) & mode_limit(mode, note)
+/// Returns the most permissions that a returned file may get, given its permissions on the node. Anyone may read it,
+/// write it unless it is read-only, and execute it if it is executable. A private file is limited further.
+fn file_mask(node_mode: u32, note: Option<EntryNote>) -> u32 {
+    let execute = if node_mode & EXECUTE_BITS == 0 { 0 } else { EXECUTE_BITS };
+    let write = if node_mode & OWNER_WRITE == 0 { 0 } else { WRITE_BITS };
+    (READ_BITS | write | execute) & privacy_mask(node_mode, note)
 }
 
-/// Returns the most permissions that a returned file or directory may get. It is *private* if the command has given
-/// other users fewer permissions than the node's umask would have. These restrictions then stay.
-fn mode_limit(mode: u32, note: Option<EntryNote>) -> u32 {
+/// Returns a mask that keeps a private file or directory private, and allows everything for any other. An entry is
+/// *private* if the command has given other users fewer permissions than the node's umask would have.
+fn privacy_mask(node_mode: u32, note: Option<EntryNote>) -> u32 {
     // Without a note, the umask of the node is unknown. A file with fewer permissions than the common umask allows is
     // then treated as private.
-    let is_private = note.map_or(is_restricted(mode, COMMONLY_ALLOWED), |note| note.is_private);
-    if is_private { mode | OWNER_BITS } else { MODE_BITS }
+    let is_private = note.map_or(is_restricted(node_mode, COMMONLY_ALLOWED), |note| note.is_private);
+    if is_private { node_mode | OWNER_BITS } else { MODE_BITS }
+}
+
+/// Returns the permissions of a returned file that replaces a local one. `mask` comes from `file_mask`.
+///
+/// | local file | returned file     | result |
+/// |------------|-------------------|--------|
+/// | 0640       | ordinary (0666)   | 0640   |
+/// | 0640       | executable (0777) | 0750   |
+/// | 0640       | read-only (0444)  | 0440   |
+/// | 0440       | ordinary (0666)   | 0640   |
+fn replacement_mode(local_mode: u32, mask: u32) -> u32 {
+    // First add the permissions that the command may have granted: writing for the owner, and, if the file was not
+    // executable, execution for all who can read it. The shift turns each read bit into the matching execute bit.
+    let execute = if local_mode & EXECUTE_BITS == 0 { (local_mode & READ_BITS) >> 2 } else { 0 };
+    let widened = local_mode | OWNER_WRITE | execute;
+    // Then remove those that the returned file lacks. For example, the mask of a read-only file has no write bits.
+    widened & mask
 }
 
 /// Creates a directory below `root` with its parents. Follows only those symbolic links that stay below `root`.
