@@ -133,9 +133,14 @@ impl CommandBatch {
         same.filter_map(|(.., waiter)| waiter.as_mut())
     }
 
+    /// Returns the number of waiting commands.
+    pub(super) fn len(&self) -> usize {
+        self.urgent.waiting.len() + self.ordinary.waiting.len()
+    }
+
     /// Returns true if no command waits.
     pub(super) fn is_empty(&self) -> bool {
-        self.lanes(true).all(|lane| lane.waiting.is_empty())
+        self.len() == 0
     }
 
     /// Returns true if an entry should be made: if the store is not busy with an earlier entry, or if enough bytes are

@@ -49,16 +49,13 @@ impl Replica {
         if self.may_need_dates() {
             return;
         }
-        // True if consensus has refused the last entry. Its renewals are still unrecorded then, and must not cause an
-        // endless loop.
-        let mut was_last_entry_refused = false;
         loop {
             let log_has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
             let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
             // The next entry waits until the last one is on some disk, and under load briefly for its commit.
             let is_store_busy = is_on_no_disk || self.gathering.is_waiting();
             // Session renewals that the log does not record yet justify an entry even if there are no other commands.
-            let are_renewals_due = self.renewals.has_unrecorded() && !is_store_busy && !was_last_entry_refused;
+            let are_renewals_due = self.renewals.has_unrecorded() && !is_store_busy;
             if !are_renewals_due && !self.batch.is_ready(is_store_busy, log_has_room) {
                 return;
             }
@@ -74,6 +71,7 @@ impl Replica {
             }
 
             // Propose one entry.
+            let waiting_before = self.batch.len();
             let EntryContents { payload, commands, proposed, ttls } =
                 self.batch.take(self.date_command(), self.renewals.command(), log_has_room);
             let context = self.context();
@@ -83,9 +81,12 @@ impl Replica {
 
             // Consensus has accepted the entry if the log has grown.
             let index_after = self.consensus.last().index;
-            was_last_entry_refused = index_after == index_before;
-            if !was_last_entry_refused {
+            if index_after > index_before {
                 self.renewals.on_appended(index_after, ttls, self.consensus.applied(), &self.state);
+            } else if self.batch.len() == waiting_before {
+                // The refused entry had only renewals, because no other command waits or fits beside them. They are
+                // still unrecorded, so another pass would propose the same entry again.
+                return;
             }
             self.gathering.on_proposed(now, index_after, commands);
         }

@@ -1,5 +1,6 @@
 //! Tests of the requests that a replica keeps for clients and other nodes, and for how long.
 
+mod fleet;
 mod heavy_entries;
 mod images;
 mod recovery;

@@ -4,6 +4,7 @@ use protocol::master::WorkerRenewal;
 use protocol::message::Body;
 use protocol::types::ClusterTime;
 
+use super::fleet::{CLIENT, Fleet};
 use super::*;
 
 /// A cluster of one node whose disk has stopped.
@@ -108,4 +109,36 @@ fn r11_a_large_write_that_is_repeated_enters_the_log_once() {
         &responses[..],
         [Response { origin: Origin { turn: 3, .. }, result: Ok(Answer::Written(_)), .. }]
     ));
+}
+
+#[test]
+fn a_leader_that_hands_over_answers_a_large_write_behind_an_unrecorded_renewal() {
+    let (mut fleet, [leader, successor, _]) = Fleet::new();
+    let session = fleet.client;
+    let request = |number, body| {
+        let origin = Origin { node: CLIENT, number, turn: 1 };
+        Input::Request { from: CLIENT, request: Request { origin, forwarded: false, body } }
+    };
+    let put = |number, len| {
+        let operation = Operation::Put(Put::new("key", vec![7; len]));
+        request(number, RequestBody::Write { session, seq: Seq(number), first_incomplete: Seq(10), operation })
+    };
+    // The first write is on no disk yet, so the renewal waits for the next entry. The large write does not fit beside
+    // the renewal, and the transfer makes consensus refuse every entry.
+    let mut effects = Effects::new();
+    for input in [
+        put(10, 1),
+        request(11, RequestBody::Renew { sessions: vec![session], heard: None }),
+        Input::Transfer { to: Some(NodeId(successor)) },
+        put(12, 500_000),
+    ] {
+        fleet.nodes.get_mut(&leader).unwrap().step(fleet.now, input, &mut effects);
+    }
+    for batch in &effects.persist {
+        fleet.disks.get_mut(&leader).unwrap().apply(batch);
+        fleet.step(leader, Input::Persisted { seq: batch.seq });
+    }
+    fleet.step(leader, Input::Surrendered { epoch: fleet.nodes[&leader].consensus().epoch() });
+    fleet.pass(5_000);
+    assert!(fleet.responses.iter().any(|response| response.origin.number == 12), "{:?}", fleet.responses);
 }
