@@ -18,8 +18,10 @@ use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
 
-/// The earmarks of a worker and its *spare* resources, which are neither in use nor reserved, during one placement.
+/// The earmarks of a worker and its *spare* resources, which other tasks may be able to use, during one placement.
 pub(in crate::master) struct Spare<'a> {
+    /// The free resources. They include earmarked ones once the master has seen a task with a time limit, because such
+    /// a task may borrow them. `check` then decides whether a particular task may.
     pub(in crate::master) amounts: Resources,
     earmarks: Vec<Earmark>,
     /// The grants of this placement that hold resources, each as the end of its time limit and its amounts.
@@ -68,29 +70,30 @@ impl<'a> Spare<'a> {
         self.placed.push(booking);
     }
 
-    /// Returns true if the waiting task `id` competes for a resource with another task, whose requirements are `next`:
+    /// Returns true if a waiting task competes for a resource with another task, whose requirements are `passing`:
     /// the worker's `free` amount is not enough for both. The master asks this before it lets that other task pass the
     /// waiting one, to decide whether the waiting task needs an earmark.
     ///
-    /// A resource that an older task has earmarked does not count, because `id` could not earmark it anyway (M9 in
-    /// `docs/internals/rules.md`).
+    /// A resource that an older task has earmarked does not count, because the waiting task could not earmark it anyway
+    /// (M9 in `docs/internals/rules.md`).
     pub(in crate::master) fn is_contested(
         &self,
         free: &Resources,
-        (id, requirements): (TaskId, &Requirements),
-        next: &Requirements,
+        (waiting_id, waiting): (TaskId, &Requirements),
+        passing: &Requirements,
     ) -> bool {
-        // The free resources without the amounts that earmarks have reserved (`kept`).
+        // Only the earmarks that the passing task must respect matter here, since it may use the resources of the rest.
+        // Subtract the amounts that they have reserved (`kept`).
         let mut unreserved = free.clone();
-        self.earmarks_to_respect(next).for_each(|earmark| unreserved -= &earmark.kept);
+        self.earmarks_to_respect(passing).for_each(|earmark| unreserved -= &earmark.kept);
 
         // An earmark reserves devices first, then memory, then CPUs, each only when the earlier ones are free.
-        // `collected_from` returns the amounts that the waiting task would reserve at this stage.
-        collected_from(&unreserved, &requirements.resources).iter().any(|(name, amount)| {
-            let is_too_little_for_both = unreserved.get(name).saturating_sub(amount) < next.resources.get(name);
+        let waiting_would_reserve = collected_from(&unreserved, &waiting.resources);
+        waiting_would_reserve.iter().any(|(name, amount)| {
+            let is_too_little_for_both = unreserved.get(name).saturating_sub(amount) < passing.resources.get(name);
             // An older task has a lower id.
-            let leaves_it_to_task = |earmark: &Earmark| id < earmark.task || earmark.kept.get(name) == 0;
-            is_too_little_for_both && self.earmarks_to_respect(next).all(leaves_it_to_task)
+            let reserves_for_older = |earmark: &Earmark| earmark.task <= waiting_id && earmark.kept.get(name) != 0;
+            is_too_little_for_both && !self.earmarks_to_respect(passing).any(reserves_for_older)
         })
     }
 
@@ -108,8 +111,8 @@ impl<'a> Spare<'a> {
         );
         // Work out the amounts to reserve, from the other earmarks and from the forecast of when resources become free.
         earmark.update(&requirements.resources, &self.earmarks, &forecast);
-        // Only tasks with a time limit may borrow earmarked resources. `are_spare` is false until the first such task
-        // appears, and until then these resources are taken out of the spare amounts.
+        // `are_spare` says whether `amounts` includes earmarked resources. It is false until the master sees a task
+        // with a time limit, since no other task could borrow them.
         if !cluster.workers.earmarks().are_spare {
             earmark.withhold(&mut self.amounts);
         }
@@ -118,12 +121,13 @@ impl<'a> Spare<'a> {
         kept
     }
 
-    /// Returns the earmarks that such a task must respect. Some earmarks do not apply to child tasks.
+    /// Returns the earmarks that a task with these requirements must respect. A child task ignores an earmark whose
+    /// owner waits for permits or for parents to end, because those parents can end only if their children start.
     fn earmarks_to_respect(&self, requirements: &Requirements) -> impl Iterator<Item = &Earmark> {
         self.earmarks.iter().filter(move |earmark| earmark.binds(requirements.depth))
     }
 
-    /// Returns the earmarks that such a task could delay, if it runs until `end`.
+    /// Returns the earmarks whose owners a task with these requirements could delay, if it runs until `end`.
     fn in_the_way(&self, requirements: &Requirements, end: Option<ClusterTime>) -> impl Iterator<Item = &Earmark> {
         self.earmarks_to_respect(requirements).filter(move |earmark| !earmark.lets_pass((end, &requirements.resources)))
     }

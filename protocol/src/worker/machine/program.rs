@@ -27,14 +27,19 @@ impl Worker {
     pub(in crate::worker) fn adopt(&mut self, moved: Moved, end: Nanos, effects: &mut Effects) {
         let Moved { session, held, mut gpu_ids, last_fence } = moved;
         self.session = Some(WorkerSession { id: session, end });
-        // The program may have begun any attempt up to this fencing token while it was at the other node.
+        // The program may have begun any attempt up to `last_fence` at the other node. So treat all of them as begun,
+        // which keeps a repeated grant from running one twice. `forget_through` stores just this boundary, in place of
+        // a record for each attempt. The injected bug loses the boundary.
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }
+        // The program still holds these attempts. `start` records them as running in this new state machine too.
         for (grant, options) in held {
             let gpu_ids = gpu_ids.remove(&grant.fence).filter(|_| !is_on(Bug::ForgetsMovedDevices));
             let allocation = Allocation { resources: options.resources.rounded(), gpu_ids };
-            self.start(grant, options.into(), allocation, Nanos::NEVER, effects);
+            // The attempt has no deadline until `limit` is told how long it has been running.
+            let deadline = Nanos::NEVER;
+            self.start(grant, options.into(), allocation, deadline, effects);
         }
     }
 

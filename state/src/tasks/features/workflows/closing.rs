@@ -12,8 +12,7 @@
 //!
 //! The children of a step form a job, which the task *owns*. A task's *standing* says whether it sleeps, is paused or
 //! is closing. Undo tasks have two sources: steps, and the *undo records* that an attempt has stored outside of steps.
-//! `Tasks::undo` links the two tasks while an undo task is unfinished: `task_of(order)` returns the refund, and
-//! `undone_by(refund)` returns the order.
+//! While an undo task is unfinished, `undo.task_of(order)` returns it: in the example, the refund of the charge.
 //!
 //! # Failed undo tasks
 //!
@@ -24,8 +23,7 @@
 //! # Names
 //!
 //! The type `Step`, and parameters of that type, are the context of the command that is being applied. Everywhere else,
-//! a step is a step of a workflow. `by` is an undo task: the task by which a step is undone. `settle` checks again
-//! whether a task's record may expire.
+//! a step is a step of a workflow. `settle` checks again whether a task's record may expire.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -48,21 +46,19 @@ impl Tasks {
         // The task stops sleeping or pausing.
         self.workflows.take_standing(id);
 
-        // The task may itself be an undo task, which undoes a step of another task. If it ends without a result, that
-        // step is marked as having a failed undo. If it succeeds after such a failure, for example as a replay, the
-        // mark is cleared, and the other task's record need not be kept for it any more.
+        // The task may itself be the undo task of another task's step.
         if has_result {
-            let undone = self.workflows.failed_to_undo(id);
-            self.workflows.edit_failed_undo(id, |step| step.has_failed_undo = false);
-            self.review_undone(undone);
-        } else if let Some(undone) = self.undo.undone_by(id) {
-            self.note_failed_undo(undone, id);
+            self.clear_failed_undo(id);
+        } else {
+            self.note_failed_undo(id);
         }
 
-        // A plain task, which has neither steps nor a parent, never closes. The exception is a task with *leftovers*:
-        // children from before a restart of the task that have not stopped yet.
+        // Only a task that is part of a workflow closes. That includes a child without steps, whose undo records must
+        // be undone before its parent's steps. *Leftovers* are children from before a restart of the task that have
+        // not stopped yet.
         let has_leftovers = self.jobs.has_leftovers(id);
-        if !self.workflows.has_steps(id) && !has_leftovers && self.jobs.parent_of(id).is_none() {
+        let is_in_workflow = self.workflows.has_steps(id) || has_leftovers || self.jobs.parent_of(id).is_some();
+        if !is_in_workflow {
             return;
         }
 
@@ -75,6 +71,7 @@ impl Tasks {
         for &job in &jobs {
             self.jobs.stop_owned(job);
         }
+        // `has_undo_records` covers both sources of undo tasks that have not begun: undo records and steps.
         let needs_undo = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
         if needs_undo || has_leftovers || !jobs.is_empty() {
             self.workflows.set_standing(id, SuspensionState::Closing);
@@ -122,14 +119,17 @@ impl Tasks {
 
     /// Returns the longest retention period of a closing task and its ancestors, or zero if the task is not closing.
     pub(in crate::tasks) fn keep_of_closing(&self, id: TaskId) -> Duration {
-        let path = self.path_to_root(id).take_while(|_| self.workflows.is_closing(id));
+        if !self.workflows.is_closing(id) {
+            return Duration::ZERO;
+        }
+        let path = self.path_to_root(id);
         path.filter_map(|task| Some(self.records.get(&task)?.record().spec().keep)).max().unwrap_or_default()
     }
 
     /// Submits the undo task of the last step that has one. Returns false if there is none.
-    fn undo_step(&mut self, id: TaskId, step: &mut Step<'_>) -> bool {
-        let Some(StepUndo { step: name, by }) = self.workflows.pop_undo(id) else { return false };
-        let mut undo = Arc::unwrap_or_clone(by);
+    fn undo_step(&mut self, id: TaskId, context: &mut Step<'_>) -> bool {
+        let Some(StepUndo { step: name, by: definition }) = self.workflows.pop_undo(id) else { return false };
+        let mut undo = Arc::unwrap_or_clone(definition);
         // A failure of the undo task would leave the work of the step in place (W10). So `undoes_step` makes the worker
         // pause the task if it cannot read the input, and `is_patient` makes the task retry for hours.
         undo.options.undoes_step = true;
@@ -137,18 +137,30 @@ impl Tasks {
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
         undo.options.undone_step = (self.version >= Version::V10).then(undone);
         // The closing task gets no further attempt, and the undo task starts without a delay.
-        let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
-        self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
+        let undo_task = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), context);
+        self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(undo_task));
         true
     }
 
-    /// Records that the undo task `by` has ended without a result, if it belongs to a step of the task `id`.
-    fn note_failed_undo(&mut self, id: TaskId, by: TaskId) {
+    /// Marks the step that a task has failed to undo. Does nothing unless the task is the undo task of a step.
+    fn note_failed_undo(&mut self, undo_task: TaskId) {
+        // The two names point in opposite directions: the method `undo.undone_by` leads from the refund to the order,
+        // and the field `undone_by` of the order's step holds the refund.
+        let Some(original) = self.undo.undone_by(undo_task) else { return };
         // Every name sorts after the empty one, so this searches all steps of the task.
-        let undone = self.workflows.steps_after(id, "").find(|stored| stored.record.undone_by == Some(by)).cloned();
+        let undone =
+            self.workflows.steps_after(original, "").find(|stored| stored.record.undone_by == Some(undo_task)).cloned();
         if let Some(stored) = undone {
-            self.workflows.edit(id, &stored.record.name, |stored| stored.record.has_failed_undo = true);
+            self.workflows.edit(original, &stored.record.name, |stored| stored.record.has_failed_undo = true);
         }
+    }
+
+    /// Removes the mark of `note_failed_undo` when the undo task, or its replay, has succeeded after all. The record of
+    /// the original task then need not be kept for it. Does nothing for any other task.
+    fn clear_failed_undo(&mut self, undo_task: TaskId) {
+        let original = self.workflows.failed_to_undo(undo_task);
+        self.workflows.edit_failed_undo(undo_task, |step| step.has_failed_undo = false);
+        self.review_undone(original);
     }
 
     /// Returns true if a failed undo task, or its replay, may still read the value of a step of this task (W27).
@@ -158,7 +170,7 @@ impl Tasks {
         }
         // Every name sorts after the empty one, so this visits all steps of the task.
         let mut failed = self.workflows.steps_after(id, "").filter_map(|stored| stored.record.failed_undo());
-        failed.any(|by| self.records.contains_key(&by))
+        failed.any(|undo_task| self.records.contains_key(&undo_task))
     }
 
     /// Returns the failed undo tasks among the descendants of a failed task (W27). The key is the name of the task's
@@ -182,14 +194,14 @@ impl Tasks {
             return found;
         }
         // Then climb from each task with a failed undo through the jobs of its ancestors, until one is in that map.
-        for (by, (descendant, name)) in self.workflows.failed_undos.iter().rev().take(VISITED_MAX) {
+        for (undo_task, (descendant, name)) in self.workflows.failed_undos.iter().rev().take(VISITED_MAX) {
             let jobs = successors(self.jobs.job_of(*descendant), |job| self.jobs.job_of(self.jobs.owner(*job)?));
             let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| step_of_job.get(&job).copied()) else {
                 continue;
             };
             let listed = found.entry(step).or_default();
             if listed.len() < LISTED_MAX {
-                listed.push((UndoneStep { task: *descendant, name: name.to_string() }, *by));
+                listed.push((UndoneStep { task: *descendant, name: name.to_string() }, *undo_task));
             }
         }
         found
@@ -242,8 +254,8 @@ impl Tasks {
 
 impl Workflows {
     /// Changes the step whose [`StepRecord::failed_undo`] is this task, if there is one.
-    pub(super) fn edit_failed_undo(&mut self, by: TaskId, change: impl FnOnce(&mut StepRecord)) {
-        if let Some((task, name)) = self.failed_undos.get(&by).cloned() {
+    pub(super) fn edit_failed_undo(&mut self, undo_task: TaskId, change: impl FnOnce(&mut StepRecord)) {
+        if let Some((task, name)) = self.failed_undos.get(&undo_task).cloned() {
             self.edit(task, &name, |stored| change(&mut stored.record));
         }
     }

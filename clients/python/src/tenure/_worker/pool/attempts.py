@@ -12,7 +12,7 @@ The rest of the file handles deviations: ``stop`` ends functions early, ``on_chi
 and ``_run_timers`` does whatever is due later. To *hand back* an attempt is to return it to the cluster without an
 outcome. To *retire* a child is to give it no more attempts, so that it ends after its last one.
 
-Four special cases explain most of the conditions in the code.
+Five special cases explain most of the conditions in the code.
 
 **Waiting parents.** An attempt that waits for other tasks, a *parent*, lends its slot to another attempt. But if each
 process has only one slot (``Plan.isolates``), a parent that is not ``async`` still blocks its process. It then *holds*
@@ -23,10 +23,14 @@ kept in ``Run.withheld``, and is reported only when the child and these programs
 
 **Crashes.** If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They
 are all handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a
-suspect gets its own process, a *quarantine* process, so that only the guilty task fails.
+suspect gets its own process, a *quarantine* process, so that only the guilty task fails. An attempt that crashes
+alone in a process with several slots fails and also becomes a suspect, because its retry could share a process.
 
 **Slow starts.** The time limit of an attempt runs from its poll. So an attempt with a short limit does not wait for the
 start of a process. It is handed back, and the pool accepts no attempts until that process is ready.
+
+**Very short tasks.** A poll can cost more time than such a task. So if the node has further attempts ready
+(``has_prefetched``), the next poll waits a moment for all attempts of the last poll, which form a *round*.
 """
 
 from __future__ import annotations
@@ -88,7 +92,7 @@ class Pool:
         self.on_unready: Callable[[], None] = lambda: None
         #: Called with the files that a child has imported.
         self.on_sources: Callable[[list[str]], None] = lambda files: None
-        #: True if attempts waited at the node after the last poll. ``changed`` is then notified when a child is idle.
+        #: True if the node had further attempts ready for this worker at the last poll. The polling code sets it.
         self.has_prefetched = False
         #: The size of the pool: ``children`` with ``slots`` each. They are threads unless ``has_processes`` is true.
         self._plan = plan
@@ -199,7 +203,10 @@ class Pool:
         return unplaced
 
     def await_round(self) -> None:
-        """Wait a moment until the attempts of the last poll have ended, so that one poll can refill their processes."""
+        """Wait a moment until the attempts of the last poll have ended, so that one poll can refill their processes.
+
+        This is meant for processes with one slot, which would otherwise take turns at waiting idly for a poll.
+        """
         if self.has_prefetched and self._plan.slots == 1:
             self._rounds.wait()
 
@@ -210,7 +217,7 @@ class Pool:
         if child is None:
             return False
         state = self._children[child]
-        if not state.is_ready and not self._may_await_process(run.start, child):
+        if not state.is_ready and self._should_hand_back(run.start, child):
             state.expected = run.start.task
             return False
         # Queue the attempt, after the current lease if the child does not have that yet.
@@ -236,18 +243,21 @@ class Pool:
         # `isolates` means that each process has one slot, so a busy process must not get a second attempt.
         return state.takes_plain and (not self._plan.isolates or self._processes.room(state) > 0)
 
-    def _may_await_process(self, start: Start, child: Child) -> bool:
-        """Return true if an attempt can wait for the start of its process without losing much of its time limit."""
+    def _should_hand_back(self, start: Start, child: Child) -> bool:
+        """Return true if an attempt should be handed back instead of waiting for the start of its process."""
         # The end `not-held` means that the previous attempt was handed back. Each attempt may get other GPUs, and so
         # need another process, so this one must wait: otherwise its task could be handed back for ever.
         if start.env and (start.previous or {}).get("end") == "not-held":
-            return True
+            return False
+        # `may_repeat` means that the task is known to run again after a hand-back. Any other attempt must wait.
+        if not start.may_repeat:
+            return False
         # A child is admitted, which lets it start, only when no earlier process has one of its GPUs. That process may
         # spend `EXIT_TIME` in the exit handlers of the application.
         wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
-        # `may_repeat` means that the task is known to run again after a hand-back. Any other attempt must wait, and so
-        # does an attempt without a time limit, whose `timeout` is zero.
-        return not (start.may_repeat and 0 < start.timeout * START_WAIT_SHARE_MAX < wait)
+        acceptable_wait = start.timeout * START_WAIT_SHARE_MAX
+        has_time_limit = acceptable_wait > 0  # Without a limit, `timeout` is zero.
+        return has_time_limit and wait > acceptable_wait
 
     def renew(self, lease: Lease) -> None:
         """Pass a new lease on to the functions."""
@@ -334,7 +344,10 @@ class Pool:
             self._processes.admit()  # A new child may have waited for the GPUs of this one.
             self._check_readiness()
             runs = list(state.runs.values())
-            cannot_start = state.broken is not None or not (state.is_ready or state.is_killed)
+            # `broken` is the error that the child has reported at its start. `is_killed` means that the worker itself
+            # has ended the process.
+            died_while_starting = not state.is_ready and not state.is_killed
+            cannot_start = state.broken is not None or died_while_starting
             if cannot_start:
                 # Delay the start of the next child.
                 self._processes.pause(state.broken or f"its process {end}")
@@ -344,10 +357,8 @@ class Pool:
             for run in runs:
                 self._stops.forget(run)
                 run.has_lost_process = not run.withheld
-                # The attempt becomes a suspect if its process was shared. If the process was not even ready, the
-                # attempt is noted as innocent.
-                if not run.withheld and (len(runs) > 1 or self._plan.slots > 1 or not state.is_ready):
-                    self._suspects.note(run.start.task, is_suspect=state.is_ready)
+                if not run.withheld:
+                    self._note_suspicion(run, state, had_neighbours=len(runs) > 1)
             self._timer_wakeup.set()
             self.changed.notify_all()
 
@@ -365,16 +376,17 @@ class Pool:
                 cause = (state.broken or f"it {end}").strip().rpartition("\n")[2]
                 why = f"the worker cannot start a process with its resources: {cause}"
                 run.end(Failed(run.start.fence, why, trace=state.broken or ""))
-            elif state.is_killed or len(runs) > 1 or not state.is_ready:
-                orphans.append(run)
-            else:
+            elif not state.is_killed and len(runs) == 1 and state.is_ready:
                 run.end(Failed(run.start.fence, f"{CRASH}{end}"))
+            else:
+                orphans.append(run)
         why = (
             "its process was ended to stop another task"
             if state.is_killed
             else f"the process of {len(runs)} tasks {end}"
         )
-        self._hand_back_soon(orphans, why, are_suspects=state.is_ready and not state.env)
+        # A suspect with its own environment variables needs a process with those, not a quarantine process.
+        self._hand_back_soon(orphans, why, needs_quarantine=state.is_ready and not state.env)
 
         # Finally tell the operator about a failure that no attempt has reported. `exit_at` is set if the child was told
         # to end, so that its exit is no failure.
@@ -384,7 +396,16 @@ class Pool:
         elif self._is_open and not runs and state.exit_at is None and not state.is_killed:
             self._note(f"a process without a task {end}")
 
-    def _hand_back_soon(self, runs: list[Run], why: str, *, are_suspects: bool) -> None:
+    def _note_suspicion(self, run: Run, state: State, *, had_neighbours: bool) -> None:
+        """Record whether the next attempt of a task needs its own process, after this attempt's process has died."""
+        if not state.is_ready:
+            # The function has not begun, so it cannot be the cause.
+            self._suspects.note(run.start.task, is_suspect=False)
+        elif had_neighbours or self._plan.slots > 1:
+            # The process was shared, or the next one could be.
+            self._suspects.note(run.start.task, is_suspect=True)
+
+    def _hand_back_soon(self, runs: list[Run], why: str, *, needs_quarantine: bool) -> None:
         """Keep attempts as orphans, which the timer thread hands back once new processes have started."""
         with self.changed:
             for run in runs:
@@ -392,7 +413,7 @@ class Pool:
             # A suspect with a time limit may not be able to wait for a process to start, so its quarantine process is
             # started in advance.
             returning = [run.start for run in runs if run.start.may_repeat and not self._lease.is_draining]
-            if are_suspects and self._plan.has_processes and any(start.timeout for start in returning):
+            if needs_quarantine and self._plan.has_processes and any(start.timeout for start in returning):
                 self._processes.expect_suspects(len(returning))
         self._timer_wakeup.set()
 
@@ -459,6 +480,7 @@ class Pool:
             run.awaited = ()
             self._rounds.note_end(run)
             self._stops.forget(run)
+            # The node has an attempt ready for this idle child, so wake the next poll before the outcome is reported.
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()
             if state.env:
@@ -489,6 +511,7 @@ class Pool:
                 abandoned = self._stops.enforce()
                 for run, child in abandoned:
                     self._remove(child, self._children[child], run.start.fence)
+                # A stopped attempt whose kill waits for its neighbours lends its slot, as a waiting parent does.
                 if self._stops.lend_slots():
                     self.changed.notify_all()
                 # End the children whose time has passed, and start those that are missing.
