@@ -14,9 +14,19 @@
 //! time, the revision counter and the list of changes of the current command. It is unrelated to a workflow's steps.
 //!
 //! A part does not know how much memory the others use. So this file computes its limits before the call. The main one
-//! is `room`, the number of bytes that may still be added under the quota. The `room_for_…` methods also consider the
-//! quota of the name's prefix. They take a `Growth`, which says why the data grows, because work that was accepted
-//! earlier gets more room than a new request. After a refusal, `room.explain` names the quota that is full.
+//! is the *room*, the number of bytes that may still be added. It is computed in two stages.
+//!
+//! First, the free space under the cluster's quota depends on the data:
+//!
+//! * Tasks get the quota minus `bytes()`, the real size of all data.
+//! * Other data gets `room_beside_tasks()`, the quota minus `charged_bytes()`. That sum counts tasks only up to a cap,
+//!   so that large results cannot take the space for keys and locks.
+//! * Claims on queues and members of shard sets get `room_for_consumers()`, which may exceed the quota by a sixteenth.
+//!   The hosts of actors and singletons may exceed it by an eighth (`room_for_hosts`, which covers both stages).
+//!
+//! Second, `room_for_name`, `room_for_task` and `room_for_operation` apply the quota of the name's prefix. A `Growth`
+//! says why the data grows, because work that was accepted earlier gets more room than a new request. The result has
+//! the number of `bytes`, and its method `explain` makes a refusal name the quota that is full.
 //!
 //! A `run` is one process (incarnation) of a node, except in `follow_runs`, where it is the task of a schedule. A
 //! session is *hosted* by the process in which its client lives.
@@ -53,14 +63,14 @@ impl State {
         if self.roster.digest() != before {
             self.revision = self.revision.next();
         }
-        self.announce_if_changed(changes);
+        self.report_next_expiry_if_changed(changes);
     }
 
     /// Applies one command of an entry written at `time`. Adds the changes that the master must know to `changes`.
     pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
         let (previous, first_change) = (self.time, changes.len());
         self.time = self.time.max(time);
-        // The revision and the hash of the state, with which `settle` finds out at the end if anything has changed.
+        // The revision and the hash of the state, with which `complete_command` finds out if anything has changed.
         let before = (self.revision, self.content_without_roster());
         let answer = match command {
             Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
@@ -110,19 +120,21 @@ impl State {
         self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
 
         // The command may have ended a task that had permits, or submitted one that needs them. To *admit* a task is to
-        // give it the permits of its limits. An entry has many commands, so each command admits only about as many
-        // tasks as it has affected, and `Expire` does the rest.
+        // give it the permits of its limits. An entry has many commands, so each command admits only a few tasks for
+        // each change that it has made, and `Expire` does the rest.
         let base_admissions =
             if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY_COMMAND };
-        let admissions =
-            base_admissions + 2 * changes[first_change..].iter().filter(|change| change.earns_admissions()).count();
+        // Nearly every change counts, for example a submission or the end of a task. The exceptions are a few newer
+        // kinds of change, because replicas of all releases must compute the same number.
+        let counted_changes = changes[first_change..].iter().filter(|change| change.earns_admissions()).count();
+        let admissions = base_admissions + ADMITTED_PER_CHANGE * counted_changes;
         self.tasks.admit(admissions, &mut Step { time: self.time, revision: &mut self.revision, changes });
 
         // Actors that wait for the tasks that the command has ended get their outcomes.
         self.answer_actors(first_change, changes);
         // Update the sizes that the changed tasks count for in the quotas of prefixes.
         self.charge_changes(&changes[first_change..]);
-        self.settle(before, changes);
+        self.complete_command(before, changes);
         answer.unwrap_or_else(Answer::Refused)
     }
 
@@ -133,12 +145,19 @@ impl State {
                 Operation::Cancel { task, .. } | Operation::Step { task, .. } | Operation::Remedy { task, .. },
                 Refused::NotFound,
             ) if self.tasks.is_archived(*task) => Refused::Ended,
-            // `named_in` puts this cluster's quota into the message. The `blame_…` methods name a stalled archive or a
-            // full prefix if that is the cause, and `storable` cuts a message that is too long to store.
+            // The other arms improve a refusal for lack of space. A part's generic message, "the cluster is full",
+            // names the default quota, so `named_in` corrects the size. `storable` cuts a message that is too long.
             (_, why) if operation.submission().is_some() => {
-                storable(self.tasks.blame_archive(self.quota.named_in(why), self.pressure()))
+                let with_real_quota = self.quota.named_in(why);
+                // If finished tasks cannot leave memory because the archive has stalled, report that cause instead.
+                let with_cause = self.tasks.blame_archive(with_real_quota, self.pressure());
+                storable(with_cause)
             }
-            (_, why) => storable(self.quota.named_in(self.blame_prefix(operation, why))),
+            (_, why) => {
+                // If the prefix lacks space and not the cluster, report that. Otherwise, the generic message remains.
+                let with_cause = self.blame_prefix(operation, why);
+                storable(self.quota.named_in(with_cause))
+            }
         }
     }
 
@@ -148,7 +167,7 @@ impl State {
         self.time = self.time.max(time);
         let before = (self.revision, self.content_without_roster());
         self.renew(&self.session_ids(), changes);
-        self.settle(before, changes);
+        self.complete_command(before, changes);
     }
 
     pub(super) fn register(&mut self, opening: &OpenSession) -> Result<Answer, Refused> {
@@ -241,15 +260,17 @@ impl State {
             return self.execute_once(request, changes);
         }
 
-        // Compute the limits on memory. `share` is the part of the quota that tasks may take, and `pressure` holds the
-        // facts that decide whether finished tasks must leave memory.
+        // The limits here are for the arms about tasks. Primitives, shards, actors and counters compute their own.
+        // `room` is the number of bytes that this operation may add.
         let used_bytes = self.bytes();
         let (room, now) = (self.room_for_operation(operation, self.quota.left(used_bytes)).bytes, self.now());
+        // `share` is the part of the quota that all tasks together may take. `pressure` is no limit: it holds the facts
+        // that decide whether finished tasks must leave memory.
         let (share, pressure) = (self.share_of_tasks(), self.pressure());
-        // `others` has the bytes that each prefix uses for everything except tasks, and `ceilings` are the quotas of
-        // the prefixes. An `allowance` bundles these limits for jobs and replays.
-        let others = self.usage_beside(&self.tasks);
-        let ceilings = others.ceilings();
+        // `ceilings` has the quota of each prefix, with the bytes that the prefix uses for everything except tasks.
+        let usage_beside_tasks = self.usage_beside(&self.tasks);
+        let ceilings = usage_beside_tasks.ceilings();
+        // Jobs and replays take their limits in one bundle.
         let allowance = Allowance { ceilings, ..Allowance::new(self.quota, used_bytes, share, &self.pauses) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
 
@@ -265,7 +286,7 @@ impl State {
             // left over from before the upgrade.
             Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
             Operation::Schedule(ScheduleOperation::Tick { .. }) if self.version >= Version::V4 => {
-                Err(Refused::Conflict { current: Revision(0) })
+                Err(CONFLICT_WITHOUT_REVISION)
             }
             Operation::Schedule(operation) => {
                 // Refuse a client whose clock is far behind. The schedules submit their tasks through `submitter`.
@@ -319,9 +340,9 @@ impl State {
                 let growth = Growth::of(operation);
                 let free =
                     if growth == Growth::Accepted { self.room_for_consumers() } else { self.room_beside_tasks() };
-                let room = self.room_for_name(&operation.right().name, growth, free);
+                let name_room = self.room_for_name(&operation.right().name, growth, free);
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-                self.rights.execute(operation, room.bytes, step).map_err(|why| room.explain(why))
+                self.rights.execute(operation, name_room.bytes, step).map_err(|why| name_room.explain(why))
             }
             // Releases a claim only if it is still waiting. A release adds no data, so its `room` is zero.
             &Operation::Withdraw { ref right, session, claim } => {
@@ -333,11 +354,11 @@ impl State {
             Operation::Shards(operation) => self.change_shards(operation, changes),
             Operation::Actors(operation) => self.change_actors(operation, changes),
             Operation::Counter(operation) => {
-                let room = self.room_for_name(operation.counter(), Growth::Request, self.room_beside_tasks());
+                let name_room = self.room_for_name(operation.counter(), Growth::Request, self.room_beside_tasks());
                 // The part of the quota for the idempotency keys of counters, which are called marks.
                 let marks = self.share_of_marks();
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-                self.counters.execute(operation, room.bytes, marks, step).map_err(|why| room.explain(why))
+                self.counters.execute(operation, name_room.bytes, marks, step).map_err(|why| name_room.explain(why))
             }
             Operation::Roster(change) => {
                 self.change_roster(*change, changes)?;
@@ -356,6 +377,7 @@ impl State {
                 self.joins.create(*token, now, self.version)?;
                 Ok(Answer::Ok)
             }
+            // A worker joins the cluster with a token.
             Operation::Join(join) => {
                 let has_session = |node: NodeId| self.nodes.of_node(node).is_some();
                 self.joins.admit(join, now, self.version, has_session).map(|since| Answer::Joined { since })
@@ -445,6 +467,7 @@ impl State {
 
     fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         self.write_keys(changes, |keys, context, step| {
+            // The revision that the write gets if it succeeds.
             let revision = step.upcoming();
             match operation {
                 Operation::Put(put) => keys.put(put, revision, context, step.changes)?,
@@ -469,7 +492,9 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         self.clients.require(operation.session)?;
-        let room = match operation.set.purpose {
+        // A member that restarts must be able to join its set again, even if the cluster is full. So both kinds of set
+        // may exceed the cluster's quota a little.
+        let name_room = match operation.set.purpose {
             SetPurpose::Application => {
                 self.room_for_name(&operation.set.name, Growth::Request, self.room_for_consumers())
             }
@@ -477,8 +502,8 @@ impl State {
         };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let members_max = super::compat::shards::max_members(self.version);
-        let executed = self.rights.shards.execute(operation, (room.bytes, members_max), step);
-        executed.map_err(|why| room.explain(why))
+        let executed = self.rights.shards.execute(operation, (name_room.bytes, members_max), step);
+        executed.map_err(|why| name_room.explain(why))
     }
 
     /// Renews the sessions that exist, and returns the others. The master is told only of the sessions of nodes.
@@ -515,18 +540,22 @@ impl State {
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
 
-        // Move finished tasks to the archive, first for one prefix with a quota (a team), then for the whole cluster.
+        // A *sweep* moves finished tasks from memory to the archive. The first call sweeps one prefix with a quota (a
+        // team). The second sweeps the whole cluster, and packs the tasks of both calls into the archive's bundles.
         self.sweep_team(pressure);
         self.tasks.sweep(pressure);
+        // Within the archive, free expired idempotency keys, and seal or remove the bundles that are due.
         self.tasks.maintain_archive(time, self.quota);
 
-        // Evict records if memory is short, and remove the remains of tasks that have no record.
+        // If memory is short, delete records before their retention ends. Unlike a sweep, this archives nothing.
         self.tasks.evict_early(self.quota, self.bytes_beside_tasks(), self.time);
+        // Remove expired uploads, and the workflow steps of tasks that have no record.
         self.tasks.expire_uploads(time, || self.schedules.uploads());
         self.tasks.discard_steps();
-        // These two concern undone steps of workflows. A *retired* key is an idempotency key whose work was undone, and
-        // a *round* counts how often a child's steps were undone, so that its replacement gets a new key.
+        // When a workflow's work is undone, its idempotency key is *retired*. Forget the expired ones.
         self.tasks.expire_retired_keys(time);
+        // A child that replaces an undone child needs a new key. For that, the state counts how often the child's steps
+        // were undone, in *rounds*. Drop the counts that are not needed any more.
         self.tasks.discard_rounds();
 
         // Forget old idempotency keys and old records about joins, and retry the schedules that could not continue.
@@ -554,7 +583,7 @@ impl State {
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
         // The next expiry is reported even if it has not changed. One `Expire` does a limited amount of work, so more
         // may be due already.
-        self.announce(changes);
+        self.report_next_expiry(changes);
         Ok(Answer::Ok)
     }
 
@@ -615,9 +644,11 @@ impl State {
     }
 
     fn finish(&mut self, task: TaskId, fence: Fence, outcome: &Outcome, changes: &mut Vec<ClusterChange>) -> Answer {
-        // A decline becomes a failure if no other worker is left to try. A task is overdrawn if its prefix has exceeded
-        // its quota so far that not even the result can be stored.
-        let (outcome, is_overdrawn) = (self.outcome_in_force(task, outcome), self.is_overdrawn(task));
+        // A decline becomes a failure if no other worker is left to try.
+        let outcome = self.outcome_in_force(task, outcome);
+        // A prefix that exceeds its quota first gets no new attempts (see `assign`). If it grows still further, it is
+        // *overdrawn*: not even the result of a running attempt can be stored.
+        let is_overdrawn = self.is_overdrawn(task);
         let (tasks, metadata, mut step) = self.for_effects(changes);
         tasks.finish((task, fence), &outcome, &mut Metadata { is_overdrawn, ..metadata }, &mut step)
     }
@@ -667,9 +698,11 @@ impl State {
         let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
         // The master may have decided before it knew of an operator's order, such as the draining of this worker.
         self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
-        // The task's prefix is so far over its quota that its tasks get no attempts.
-        if self.is_halted(attempt.task) {
-            return Err(Refused::Conflict { current: Revision(0) });
+        // A prefix that is far over its quota gets no new attempts. Despite its name, `is_halted` tests this, and is
+        // unrelated to a halted task that awaits a resume.
+        let is_prefix_far_over_quota = self.is_halted(attempt.task);
+        if is_prefix_far_over_quota {
+            return Err(CONFLICT_WITHOUT_REVISION);
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.assign(
@@ -773,23 +806,26 @@ impl State {
     ///
     /// The hash leaves out the roster. That is enough, because a command that changes the roster also stores a reply,
     /// which changes this hash.
-    fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
+    fn complete_command(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
         if self.revision == revision && self.content_without_roster() != content {
             self.revision = revision.next();
         }
-        self.announce_if_changed(changes);
+        self.report_next_expiry_if_changed(changes);
     }
 
-    fn announce_if_changed(&mut self, changes: &mut Vec<ClusterChange>) {
+    /// Tells the master if the next expiry has changed. `upcoming` computes the present value, and the field
+    /// `next_expiry` has the one that was last reported.
+    fn report_next_expiry_if_changed(&mut self, changes: &mut Vec<ClusterChange>) {
         if self.upcoming() != self.next_expiry {
-            self.announce(changes);
+            self.report_next_expiry(changes);
         }
     }
 
     /// Tells the master the time of the next expiry.
-    fn announce(&mut self, changes: &mut Vec<ClusterChange>) {
+    fn report_next_expiry(&mut self, changes: &mut Vec<ClusterChange>) {
         self.next_expiry = self.upcoming();
-        changes.push(ClusterChange::NextExpiry(self.next_expiry()));
+        let time = self.next_expiry.unwrap_or(ClusterTime::NEVER);
+        changes.push(ClusterChange::NextExpiry(time));
     }
 
     /// Returns the time at which the next `Expire` is needed. Zero means immediately.
@@ -819,7 +855,14 @@ fn not_opened(node: NodeId, why: &Refused, changes: &mut Vec<ClusterChange>) {
     changes.push(ClusterChange::NotOpened { node, why: why.clone() });
 }
 
-/// The number of tasks waiting for permits that any command may handle, in addition to the tasks that it has affected.
+/// The refusal of a command that does not fit the present state. No revision is involved, so zero is a placeholder.
+const CONFLICT_WITHOUT_REVISION: Refused = Refused::Conflict { current: Revision(0) };
+
+/// The number of tasks waiting for permits that a command may handle for each change that it has made. This bounds the
+/// work of a command, and must be the same in all releases.
+const ADMITTED_PER_CHANGE: usize = 2;
+
+/// The number of tasks waiting for permits that any command may handle, in addition to those for its changes.
 const ADMITTED_BY_ANY_COMMAND: usize = 2;
 
 /// The same number for `Expire`. It can be larger, because the master has only one `Expire` in flight. Handling this

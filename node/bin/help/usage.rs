@@ -2,6 +2,8 @@
 //!
 //! clap parses the command line. If that fails, `with_tip` improves clap's error, and `print` shows it. For example,
 //! `tenure map echo {}` gets the tip to put `--` before the command. A *verb* is a subcommand, such as `map`.
+//!
+//! A valid command can also fail because the node is too old to know it. `with_upgrade_hint` explains that error.
 
 use std::ffi::OsString;
 
@@ -19,25 +21,38 @@ use super::guesses;
 
 /// Prints a usage error on stderr, or requested help on stdout.
 pub(crate) fn print(error: &clap::Error) {
-    // The arguments that the error quotes, if they contain control characters. Each is listed with and without its
-    // surrounding whitespace.
+    // clap prints the arguments that it quotes unchanged, which is unsafe if they contain control characters or a
+    // secret. Help is always safe.
+    let to_escape = arguments_with_control_characters(error);
+    let plain = error.to_string();
+    let is_help = !error.use_stderr();
+    let has_secret = || security::without_secrets(&plain) != plain;
+    if is_help || (to_escape.is_empty() && !has_secret()) {
+        let _ = error.print();
+        return;
+    }
+
+    // `plain` cannot be used here: removing the colours also removes the escape sequences within an argument, so the
+    // argument would not be found. So escape the arguments in the coloured message, and remove the colours afterwards.
+    let mut coloured = error.render().ansi().to_string();
+    for argument in to_escape {
+        coloured = coloured.replace(argument, &escaping::line(argument));
+    }
+    let text = StyledStr::from(coloured).to_string();
+
+    // `note` hides the secrets in each line that it prints.
+    let output = Output::new(Format::Table, Color::Never, /* ascii */ false, /* quiet */ false);
+    text.lines().for_each(|line| output.note(line));
+}
+
+/// Returns the arguments that the error quotes and that contain control characters. Each is followed by its trimmed
+/// form, so that it is also found where the message quotes it without the surrounding whitespace.
+fn arguments_with_control_characters(error: &clap::Error) -> Vec<&str> {
     let quoted = error.context().filter_map(|(_, value)| match value {
         ContextValue::String(text) if text.contains(escaping::is_control) => Some(text.as_str()),
         _ => None,
     });
-    let quoted: Vec<&str> = quoted.flat_map(|text| [text, text.trim()]).collect();
-    let plain = error.to_string();
-    if !error.use_stderr() || (quoted.is_empty() && security::without_secrets(&plain) == plain) {
-        let _ = error.print();
-        return;
-    }
-    // The message quotes an argument that has control characters or a secret. clap would print it unchanged, between
-    // its own colour codes. So the argument is escaped in the coloured text, and then the colours are removed.
-    let escape = |text: String, word: &&str| text.replace(word, &escaping::line(word));
-    let text = StyledStr::from(quoted.iter().fold(error.render().ansi().to_string(), escape)).to_string();
-    // The two flags are `ascii` and `quiet`.
-    let output = Output::new(Format::Table, Color::Never, false, false);
-    text.lines().for_each(|line| output.note(line));
+    quoted.flat_map(|text| [text, text.trim()]).collect()
 }
 
 /// Adds a tip to a usage error if the words after `tenure` show a common mistake.
@@ -86,7 +101,8 @@ fn remove_dissimilar_suggestions(error: &mut clap::Error) {
         .map(|kind| error.get(kind).map(ToString::to_string).unwrap_or_default());
     if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
         names.retain(|name| is_typo(&verb, name));
-        // An empty list of further tips would leave an empty line.
+        // With the similar names, clap always stores a list of other tips, which is usually empty. It prints a blank
+        // line even for an empty list, so the list is removed, whatever it contains.
         error.remove(ContextKind::Suggested);
         if !names.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));

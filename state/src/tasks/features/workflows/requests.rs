@@ -9,6 +9,8 @@
 //! refund, runs the charge, and sends `Store` with its value. It then sends `AwaitSignal`, and ends the attempt with
 //! `Suspension::Wait`. A client later sends `Signal`, which ends the wait, so that the next attempt can begin.
 //!
+//! A step has a *kind*, such as a sleep or a wait for a signal, which determines the actions that apply to it.
+//!
 //! Each action travels together with a task id and the name of a step. The actions with a `fence` come from the worker
 //! of an attempt, and the others from any client. The constants in the `size` methods are generous allowances for the
 //! fields of fixed size.
@@ -69,14 +71,14 @@ pub enum StepAction {
     Sleep {
         /// The fencing token of the attempt.
         fence: Fence,
-        /// Its end.
+        /// The end of the sleep.
         until: When,
     },
     /// Begins the wait for a signal.
     AwaitSignal {
         /// The fencing token of the attempt.
         fence: Fence,
-        /// The time at which it ends without one.
+        /// The time at which the wait ends without a signal.
         until: When,
     },
     /// Submits children. With the last one, the wait for all of them begins.
@@ -86,7 +88,8 @@ pub enum StepAction {
         /// The children.
         part: Box<NewChildren>,
     },
-    /// Sends a signal with this value, also before the task waits for it.
+    /// Sends the single signal with this name, even if the task does not wait for it yet. The value is stored in the
+    /// step of that name. To send a series of signals under one name, use `Send`.
     Signal(Bytes),
     /// Ends a sleep, also before it has begun, or lets a wait for a signal time out.
     Skip,
@@ -108,17 +111,18 @@ pub enum StepAction {
         /// The fencing token of the attempt.
         fence: Fence,
     },
-    /// Begins the wait for the first of several signals, sleeps and steps with children. The step has the kind
-    /// `Signal`.
+    /// Begins the wait for the first of several signals, sleeps and steps with children. The step is stored with the
+    /// same kind as one that `AwaitSignal` begins, `StepKind::Signal`.
     First {
         /// The fencing token of the attempt.
         fence: Fence,
-        /// Their names.
+        /// The names of the signals and steps that compete.
         of: Vec<String>,
-        /// The time at which it ends without a winner.
+        /// The time at which the wait ends without a winner.
         until: When,
     },
-    /// Queues one of many signals with this name. The response is [`Answer::Ok`].
+    /// Appends a signal to the task's queue for this name, from which the task's waits take signals. Unlike `Signal`,
+    /// it can deliver many values under one name, and has no step of its own. The response is [`Answer::Ok`].
     Send {
         /// The id by which a duplicate is recognised, of 1 to 128 bytes.
         id: String,
@@ -145,23 +149,28 @@ pub enum StepAction {
         /// The decision, in the worker's encoding.
         value: Bytes,
     },
-    /// Withdraws a wait for a signal that the code does not await. It takes no signal until it begins again, and
-    /// returns one that no code has received.
+    /// Withdraws a wait for a signal, because the handler has cancelled the wait or has not reached it. The wait then
+    /// takes no signal until it begins again. If it has already taken a signal that no code has received, that signal
+    /// is put back, so that another wait can take it.
     Withdraw {
         /// The fencing token of the attempt.
         fence: Fence,
         /// True if the code has cancelled the wait, and false if the attempt has not reached it.
         is_cancelled: bool,
-        /// The id under which a worker of release 0.10.0 has queued the signal of the cancelled wait again, if it has.
+        /// An earlier attempt may have run on a worker of release 0.10.0. Such a worker lacks this action, and instead
+        /// queues the signal of a cancelled wait again. This is the id that it would have used. If the queue knows the
+        /// id, the signal is not put back a second time.
         requeued_as: Option<String>,
     },
-    /// Records that the finished step has won a race between branches of the handler. See [`StepRecord::losers`].
+    /// Records that the finished step has won a race between branches of the handler, as in `select!`, so that later
+    /// attempts get the same winner. See [`StepRecord::losers`].
     Win {
         /// The fencing token of the attempt.
         fence: Fence,
         /// The names of the steps that have lost. They are added to the stored ones, of which there are at most 16.
         losers: Vec<String>,
-        /// True if one of them may still return to the handler.
+        /// True if the branch of a loser was not cancelled, so that the handler may still await that step and receive
+        /// its outcome. Later attempts read this from `StepRecord::is_open_race`.
         is_open: bool,
     },
 }

@@ -6,6 +6,9 @@
 //! lines of limits (the queues of tasks that wait for a permit) alone form no cycle. It removes each vertex that can
 //! make progress, and then the vertices that waited only for those. Every vertex that is left leads to a cycle.
 //!
+//! A running attempt that waits for another task reports this to the cluster. `Tasks::reports` stores these waits:
+//! `waiters` lists the waiting tasks, and `awaited_by` returns the task for which one of them waits.
+//!
 //! A client may see only the tasks whose kinds begin with its *prefix*. `deadlocks` is the entry point. It gets the
 //! reduced graph from `stuck_graph`, finds its `cycles`, and describes those with a running task of the prefix
 //! (`deadlock_of`). If all cycles belong to other prefixes, it calls `behind_hidden_cycles`. A search is *cut* if it
@@ -69,8 +72,9 @@ pub(crate) struct Deadlocks {
 pub(in crate::tasks) enum Vertex<'a> {
     Task(TaskId),
     Limit(&'a str),
-    /// A limit that reserves one permit for this task. The tasks behind that task in the line wait for this vertex, for
-    /// which the reserved permit counts as taken.
+    /// A limit with one permit reserved for the given task, which is first in its line and needs other limits, too. The
+    /// tasks behind it cannot get that permit, so from their view the given task is one more holder of the limit.
+    /// `permits.obstacles` creates this vertex for them.
     Claimed(&'a str, TaskId),
     /// A `one_per` key, which only one task can have at a time.
     Key(&'a str),
@@ -106,15 +110,19 @@ impl Tasks {
         Deadlocks { cycles, blocked: None, is_cut: graph.is_cut || all.next().is_some() }
     }
 
-    /// Looks for a task of the prefix that leads to a cycle of other tasks. It need not have started.
+    /// Looks for a task of the prefix that waits, directly or indirectly, for a cycle among other prefixes. Unlike the
+    /// task that describes a deadlock, this task may be one that has not started yet.
     fn behind_hidden_cycles(&self, prefix: &str) -> Deadlocks {
         // The search also starts at the tasks that need a permit or a `one_per` key, or that depend on another task.
         let mut starts = self.permits.limited_tasks().chain(self.plans.dependents()).map(Vertex::Task);
         let graph = self.stuck_graph(starts.by_ref().take(EDGES_MAX).collect());
         let mut stuck = graph.edges.keys();
         let blocked = stuck.by_ref().take(DECODED_MAX).find_map(|vertex| self.task_within(*vertex, prefix));
-        let has_more = graph.is_cut || starts.next().is_some() || stuck.next().is_some();
-        Deadlocks { cycles: Vec::new(), is_cut: blocked.is_none() && has_more, blocked }
+
+        // A limit may have left edges, starting points or stuck vertices unexamined. That matters only if no task was
+        // found, because the answer names just one.
+        let has_unexamined = graph.is_cut || starts.next().is_some() || stuck.next().is_some();
+        Deadlocks { cycles: Vec::new(), is_cut: blocked.is_none() && has_unexamined, blocked }
     }
 
     /// Returns the task of a vertex and its kind, if that begins with the prefix.
@@ -138,21 +146,23 @@ impl Tasks {
             if !seen.insert(vertex) {
                 continue;
             }
-            // Returns the waiting tasks that occupy a limit or a job, plus the task with a reserved permit, and the
-            // capacity. An unlimited capacity is never used up.
-            let held_by = |held: Vertex<'a>, claimant: Option<TaskId>, most: Option<u32>| {
-                let all = holders.get(&held).into_iter().flatten().copied().chain(claimant.map(Vertex::Task));
-                (Vec::from_iter(all), most.map_or(usize::MAX, |most| most as usize))
+            // Returns the waiting tasks that occupy a limit or a job, plus the task with a reserved permit, if any.
+            let holders_of = |held: Vertex<'a>, claimant: Option<TaskId>| {
+                let waiting = holders.get(&held).into_iter().flatten().copied();
+                Vec::from_iter(waiting.chain(claimant.map(Vertex::Task)))
             };
-            let concurrency_of = |name: &str| self.permits.limit(name).and_then(|limit| limit.at_once);
+            // Without a maximum, the capacity is `usize::MAX`, which no number of holders reaches.
+            let capacity = |most: Option<u32>| most.map_or(usize::MAX, |most| most as usize);
+            let capacity_of_limit = |name: &str| capacity(self.permits.limit(name).and_then(|limit| limit.at_once));
+
             // The vertex is stuck if at least `needed` of the vertices in `to` are stuck. One is enough for a task,
             // whereas a limit or a job is stuck only if stuck tasks use up all its capacity.
             let (to, needed) = match vertex {
                 Vertex::Task(task) => (self.obstacles(task), 1),
                 Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
-                Vertex::Limit(name) => held_by(vertex, None, concurrency_of(name)),
-                Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), concurrency_of(name)),
-                Vertex::Job(job) => held_by(vertex, None, self.jobs.max_running(job)),
+                Vertex::Limit(name) => (holders_of(vertex, None), capacity_of_limit(name)),
+                Vertex::Claimed(name, task) => (holders_of(Vertex::Limit(name), Some(task)), capacity_of_limit(name)),
+                Vertex::Job(job) => (holders_of(vertex, None), capacity(self.jobs.max_running(job))),
             };
             // A vertex with fewer edges than `needed` can make progress, so it stays out of the graph.
             if let Some(surplus) = to.len().checked_sub(needed) {
@@ -193,6 +203,7 @@ impl Tasks {
             Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
             Vertex::Job(job) => Some(DeadlockCause::Job(self.jobs.name(job).into())),
         });
+        // `awaited_by` returns a task only for a live attempt, so this skips the tasks that are not running.
         let (task, awaited, kind) = cycle.iter().find_map(|vertex| {
             let (task, kind) = self.task_within(*vertex, prefix)?;
             Some((task, self.reports.awaited_by(task)?, kind))
