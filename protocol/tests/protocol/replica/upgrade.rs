@@ -1,8 +1,7 @@
 //! Tests of upgrades, with replicas whose disks and links answer immediately.
 
 use protocol::replica::inspection::needed_version;
-use protocol::state::{Offer, Outside, Program, RosterChange};
-use protocol::version::Build;
+use protocol::state::{Outside, Program, RosterChange};
 use protocol::wire;
 
 use super::fleet::{Fleet, HOUR};
