@@ -8,6 +8,15 @@ Suppose that each process has one slot, and a function that is not ``async`` wai
 function lends its slot, but its process can run nothing else: the function **holds** it. So ``replenish`` starts a
 further process for the lent slot if no other one is free, and ``tick`` ends it when it has not been needed for a while.
 
+Each process needs memory, so ``Processes.limit`` bounds the number that are busy or held. For a plan with 2 children:
+
+1. The limit is normally ``Plan.processes_max``: the 2 children, and 32 further processes.
+2. If waiting functions hold all 34, the tasks that they await cannot start here. When the supervisor sees that this
+   state lasts, it calls ``grow``, which raises the limit by one. That can be repeated ``GROWTH_MAX`` times.
+3. After that, ``grow`` succeeds only if an awaited task would start here with one more process. This reserve has
+   ``RESERVE_PER_CHILD`` processes for each of the 2 children.
+4. Once fewer than 34 processes are held, ``tick`` resets the limit to 34.
+
 Besides the children of the plan, there are two kinds of **extra** processes. If a process crashes while it runs several
 tasks, each of them is a *suspect*, and runs next in a **quarantine** process, away from other tasks. The second kind
 runs attempts that need their own environment variables.
@@ -50,7 +59,8 @@ class Plan:
     max_tasks: int | None = None
     #: The use of memory above which a child retires.
     max_memory: int | None = None
-    #: Time in seconds for which the end of a process with a stopped function waits for its other functions.
+    #: A function that ignores a request to stop is killed with its process. ``stops.py`` postpones that kill by at most
+    #: this many seconds, so that the other functions in the process can finish.
     stop_wait: float = 0.0
 
     @property
@@ -60,7 +70,7 @@ class Plan:
 
     @property
     def processes_max(self) -> int:
-        """The number of processes that may be busy or held, unless the held ones make no progress."""
+        """The number of processes that may normally be busy or held. Only ``Processes.grow`` allows more."""
         return self.children + max(HELD_MAX, HELD_PER_CHILD * self.children)
 
 
@@ -88,7 +98,7 @@ class State:
     # Its life, from its start to its end.
     #: The time at which its start began.
     since: float = field(default_factory=now)
-    #: True if the worker has said that its start takes long.
+    #: True once ``find_slow_starts`` has reported its start as slow.
     is_slow: bool = False
     #: True once it has started, and can run tasks.
     is_ready: bool = False
@@ -99,7 +109,8 @@ class State:
     has_leftovers: bool = False
     #: The time by which it must have ended, after it was told to.
     exit_at: float | None = None
-    #: The last task that was handed back because this child was still starting, and is expected to come again.
+    #: The last task that the worker handed back to the cluster, because waiting for this child to start would have used
+    #: too much of the attempt's time limit. The cluster queues such a task again, so it may return to this worker.
     expected: str | None = None
     #: The time at which an extra process ends if it is idle.
     spare_until: float = float("inf")
@@ -155,7 +166,7 @@ class Processes:
         self._timers = timers
         #: The earliest time at which ``replenish`` starts a child. A failed start postpones it.
         self._next_launch = 0.0
-        #: The last time at which all children were needed.
+        #: The last time at which no child was *surplus*: at most ``plan.children`` were not held by waiting functions.
         self._needed_at = now()
         #: The number of processes that may be busy or held now.
         self.limit = plan.processes_max
@@ -171,8 +182,9 @@ class Processes:
     def grow(self, *, is_needed: bool) -> bool:
         """Raise ``limit`` by one, and start a process if one is missing. Returns false if it is at its maximum.
 
-        ``is_needed`` says that an awaited task lacks only this process. Some growth is reserved for that case, so
-        parents that wait for other workers cannot use it up.
+        The supervisor calls this when waiting functions hold all processes. ``is_needed`` is true if a task that one of
+        them awaits would start here with one more process. Only then may the reserve be used, so that functions which
+        wait for tasks on other workers cannot use it up.
         """
         reserve = RESERVE_PER_CHILD * self._plan.children if is_needed else 0
         if self.limit >= self._plan.processes_max + GROWTH_MAX + reserve:
@@ -216,23 +228,31 @@ class Processes:
             taken |= state.gpu_ids
 
     def replenish(self) -> None:
-        """Start the children that are missing. One that retires is replaced as soon as it has a free slot."""
-        present = self._planned_children()
-        usable = [state for state in present if not state.holders]
-        # Note that no child is surplus. `tick` dismisses surplus children only `SPARE_TIME` after this was last true.
+        """Start the children that the plan lacks, including replacements for retiring and held ones."""
+        planned = self._planned_children()
+        usable = [state for state in planned if not state.holders]
+        # If no child is surplus, record the time. `tick` dismisses children once a surplus has lasted `SPARE_TIME`.
         if len(usable) <= self._plan.children:
             self._needed_at = now()
 
-        # A held child is replaced only if no other child has a free slot, and only within the limit.
+        # While a usable child has a free slot, the next attempt needs no new process, so held children still count as
+        # present. Otherwise only the usable children count, and the held ones get replacements.
         has_free_slot = any(map(self.room, usable))
-        missing = self._plan.children - len(present if has_free_slot else usable)
-        allowed = self.limit - self.held() - len(usable)
-        for _ in range(min(missing, allowed)):
+        present = planned if has_free_slot else usable
+        missing = self._plan.children - len(present)
+
+        # Held and usable children both count towards the limit.
+        left_below_limit = self.limit - self.held() - len(usable)
+        for _ in range(min(missing, left_below_limit)):
             if not self.is_closed and now() >= self._next_launch:
                 self.launch()
 
     def _planned_children(self) -> list[State]:
-        """Return the children that count towards the plan. A retiring child counts while all its slots are busy."""
+        """Return the children that count towards the plan.
+
+        A retiring child counts only while all its slots are busy. It cannot refill a free slot, so it then needs a
+        replacement.
+        """
         states = (state for state in self.states.values() if not state.is_extra)
         return [state for state in states if not state.is_retiring or state.busy >= self._plan.slots]
 
@@ -278,7 +298,7 @@ class Processes:
             self.launch(is_quarantine=True)
 
     def find_slow_starts(self) -> bool:
-        """Return true if the start of another child has become slow."""
+        """Mark the children that have been starting for over ``SLOW_START``. Returns true if any is newly marked."""
         starting = (state for state in self.states.values() if not state.is_ready and not state.is_slow)
         slow = [state for state in starting if now() > state.since + SLOW_START]
         for state in slow:
@@ -337,16 +357,21 @@ QUARANTINE_MAX = 8
 HELD_MAX = 32
 HELD_PER_CHILD = 4
 
-#: Number of processes beyond ``Plan.processes_max``, which start one by one while waiting functions hold all others.
+#: Number of processes that ``Processes.grow`` may add to ``Plan.processes_max`` without using the reserve.
 GROWTH_MAX = 224
 
-#: Number of processes for each child beyond ``GROWTH_MAX``, which only start for a task that a parent awaits. The
-#: cluster distinguishes 32 depths of tasks, and gives a worker one task of each depth for each slot. So a tree of that
-#: depth can run, however wide it is.
+#: The reserve of ``Processes.grow`` beyond ``GROWTH_MAX``, in processes for each child of the plan.
+#:
+#: The number matches the 32 *depths* that the cluster distinguishes: a top-level task has depth 0, its subtasks have
+#: depth 1, and so on. While functions wait at a worker, the cluster gives it at most one task per slot at each depth
+#: but the last. So if a task has 1,000 subtasks that also wait, only one per slot holds a process, and the others stay
+#: queued. A tree of tasks thus needs one process per slot and depth, however wide it is.
 RESERVE_PER_CHILD = 32
 
-#: Time in seconds for which an idle extra process waits for the attempt that it was started for. That attempt may never
-#: come, because another worker may have got it.
+#: Time in seconds for which a process that may not be needed is kept. It applies in two cases:
+#:
+#: * An idle extra process waits this long for an attempt. None may come, because another worker may have got the task.
+#: * Surplus children, which were started to replace held ones, are dismissed once the surplus has lasted this long.
 SPARE_TIME = 60.0
 
 #: Time in seconds before the next try, if a child has not started.

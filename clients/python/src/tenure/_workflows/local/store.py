@@ -10,23 +10,38 @@ file has two stores that need no cluster. Most of their methods return the step 
   as the methods of ``LocalStore``, so read that class first.
 
 In a ``LocalStore``, events happen only while the task waits: first the signals of the test arrive, then children end,
-and then the clock jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead.
-Of several awaited steps, the one that the function began first gets its event first.
+and then the clock jumps to the next timer. Of several awaited steps, the one that the function began first gets its
+event first. If one branch of the function waits while another is still busy, the attempt cannot end. The workflow then
+calls ``pass_time`` periodically, which moves the simulated clock by at most the real time that has passed.
 
 The *record* of a step is a dictionary like the one that a cluster returns. Its main fields are:
 
 * ``kind``: ``run`` for code, ``sleep``, ``signal`` or ``children``. A *wait* is a ``sleep`` or a ``signal`` step.
 * ``state``: ``pending``, ``done``, ``failed``, or ``elapsed`` for a wait whose time has passed.
+* ``number``: the position of the step in the order in which the steps have begun.
+* ``is_reached``: true once the function has come to the step, and false again for a withdrawn wait (see below).
+* ``attempt``: the attempt that began the step. It is always 1 here, and shows that a withdrawn wait had begun.
 * ``of``: the names of the signals and other steps that can end a wait. If a step has ended it, that is its ``winner``.
 * ``end_order``: the position of the step in the order in which the steps have ended.
 * ``is_resting``: true during the delay before the next try of a step's code.
-* ``due``: the time at which a wait elapses, by the simulated clock.
+* ``due``: the time at which a wait elapses, by the simulated clock. A withdrawn wait has it as a date, in ``until``.
 * ``can_withdraw``: true for a wait for signals that is open, or that has taken a signal.
 
 Waits for signals need the most care. The test's signals are in the ``Inbox``, and a wait *takes* one from there. But
-the function may have stopped awaiting that wait, for example because another step has ended first. The signal is then
-*unreceived*: no code has seen it. Such a wait is *withdrawn*: its signal returns to the inbox for a later wait, and its
-record looks as if the function had not reached it. If the same wait begins again, it keeps its number and its deadline.
+the function may have stopped awaiting that wait, for example because another step has ended first. To avoid losing the
+signal, the workflow then *withdraws* the wait: its signal returns to the inbox for a later wait, and its record looks
+as if the function had not reached it. If the same wait begins again, it keeps its number and its deadline.
+
+A signal that the function has already seen must normally not return. So the set ``unreceived`` has the waits from which
+the function has not received a signal, whether or not they have taken one:
+
+1. A wait for signals enters the set when it begins, and stays there when it takes a signal.
+2. The store cannot see the function read that signal. It assumes so when the function begins another step or its
+   attempt ends, and ``note_received`` then removes all finished waits from the set.
+3. If the function later turns out to be still waiting for such a wait, ``advance`` puts it back.
+4. A wait also leaves the set when it is withdrawn, or ends without a signal.
+
+The field ``can_withdraw`` stays true after stage 2, because a wait that is cancelled returns its signal even then.
 """
 
 from __future__ import annotations
@@ -81,7 +96,7 @@ class _Round:
     ended: list[str] = field(default_factory=list)
     #: The deadlines that withdrawn waits keep, in case they begin again.
     withdrawn: dict[str, float] = field(default_factory=dict)
-    #: The waits that are open, or have a signal that no code has received.
+    #: The waits for signals that are open, or have taken a signal that the function has not received (see above).
     unreceived: set[str] = field(default_factory=set)
     #: The size of all values in bytes.
     size: int = 0
@@ -160,7 +175,11 @@ class LocalStore:
     def add_children(
         self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
-        """Begin a step with child tasks. They run only when the task waits, in ``advance``."""
+        """Begin a step with child tasks. They run only when the task waits, in ``advance``.
+
+        ``submitted`` counts the children that an interrupted earlier call has already added. The stores in this file
+        ignore it, because they add all children together.
+        """
         check_limit(len(new), CHILDREN_MAX, f"children of the step `{name}`")
         check_limit(self._level + 1, LEVELS_MAX, "levels of tasks")
         children: list[Described] = [(call, describe_member(call, (), options)) for call, _ in new]
@@ -185,8 +204,11 @@ class LocalStore:
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
         """Record the outcome of a *race*, in which the function awaits the first of several steps.
 
-        The step ``name`` has won, and the ``losers`` are the others. ``is_open`` is true if a loser may still return to
-        the function. The result says whether the store can record losers, which this one can.
+        The step ``name`` has won, and the ``losers`` are the others. A later attempt reads these fields to give the
+        race the same winner, although the losers may have ended by then.
+
+        ``is_open`` is true if a loser was not cancelled, so that the function may still await its result. An attempt
+        that resumes from a checkpoint may then skip the winner. Returns true, because this store can record losers.
         """
         with self._lock:
             step = self.round.steps[name]
@@ -237,12 +259,19 @@ class LocalStore:
     def _open(self, name: str, kind: str) -> dict[str, Any]:
         """Return the record of a step. Creates it if the step is new, or is a withdrawn wait that begins again."""
         steps = self.round.steps
-        if name not in steps or self.round.withdrawn.pop(name, None) is not None:
-            number = steps[name]["number"] if name in steps else len(steps) + 1
-            check_limit(number, STEPS_MAX, "steps before a `restart`", are_steps=True)
-            steps[name] = _record(name, kind, "pending", number=number, attempt=1, began_at=_date())
-            # The function has come to a new step, so it has got past the waits that have ended.
-            self.note_received()
+        if name not in steps:
+            number = len(steps) + 1
+        elif name in self.round.withdrawn:
+            # The wait begins again, so it stops being withdrawn.
+            del self.round.withdrawn[name]
+            number = steps[name]["number"]
+        else:
+            return steps[name]
+
+        check_limit(number, STEPS_MAX, "steps before a `restart`", are_steps=True)
+        steps[name] = _record(name, kind, "pending", number=number, attempt=1, began_at=_date())
+        # The function has come to a new step, so it has got past the waits that have ended.
+        self.note_received()
         return steps[name]
 
     def _note_undo(self, name: str, undo: Call[Any]) -> None:
@@ -253,16 +282,20 @@ class LocalStore:
     def _begin_wait(self, name: str, kind: str, end: dict[str, Any]) -> None:
         seconds = _seconds_until(end, self._now)
         check_limit(seconds, WAIT_MAX, f"seconds for the wait `{name}`")
-        # A withdrawn wait that begins again keeps its first deadline.
+        # A withdrawn wait that begins again keeps its first deadline. Read that before `_open` deletes it.
         due = self.round.timers[name] = self.round.withdrawn.get(name, self._now + seconds)
         self._open(name, kind).update(of=end.get("of", ()), due=due, can_withdraw=kind == "signal")
         if kind == "signal":
             self.round.unreceived.add(name)
 
-        # The wait may end immediately, if one of the steps in `of` has ended or if its time has already passed. In the
-        # second case, a signal in the inbox still takes precedence.
-        if not self._end_by_finished_step(name) and due <= self._now and not self._end_by_signal(name):
-            self._end(name, "elapsed")
+        # The wait ends immediately if one of the steps in `of` has already ended.
+        if self._end_by_finished_step(name):
+            return
+        # It also ends if its time has already passed, but a signal in the inbox takes precedence over the timeout.
+        if due <= self._now:
+            has_taken_signal = self._end_by_signal(name)
+            if not has_taken_signal:
+                self._end(name, "elapsed")
 
     # ---- between attempts ----
 
@@ -277,7 +310,8 @@ class LocalStore:
         """
         timers, unstarted = self.round.timers, self.round.unstarted
         with self._lock:
-            # The function is waiting for these steps, so it has not received their signals.
+            # `note_received` may have assumed that the function has received the signals of these steps. It has not,
+            # because it is still waiting for them.
             self.round.unreceived.update(name for name in names if self.round.steps[name].get("can_withdraw"))
         while True:
             with self._lock:
@@ -468,7 +502,11 @@ def _record(name: str, kind: str, state: str, **fields: Any) -> dict[str, Any]:
 
 
 def _date(ago_ms: int = 0) -> str:
-    """Return a real time, which shows whether steps were concurrent. The clock of the store stands still meanwhile."""
+    """Return the real time of ``ago_ms`` milliseconds ago, for the ``began_at`` or ``ended_at`` of a step.
+
+    These fields show whether steps were concurrent. The simulated clock cannot show that, because running a step's code
+    does not move it.
+    """
     return datetime.fromtimestamp(time.time() - ago_ms / 1000, timezone.utc).isoformat(timespec="microseconds")
 
 
