@@ -49,11 +49,14 @@ impl Replica {
         if self.may_need_dates() {
             return;
         }
+        // True if the last entry has taken nothing from the batch. Its first command may be too large to fit beside the
+        // renewals, and must then follow immediately. Otherwise new renewals could displace it from every entry.
+        let mut was_batch_left_out = false;
         loop {
             let log_has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
             let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
             // The next entry waits until the last one is on some disk, and under load briefly for its commit.
-            let is_store_busy = is_on_no_disk || self.gathering.is_waiting();
+            let is_store_busy = (is_on_no_disk || self.gathering.is_waiting()) && !was_batch_left_out;
             // Session renewals that the log does not record yet justify an entry even if there are no other commands.
             let are_renewals_due = self.renewals.has_unrecorded() && !is_store_busy;
             if !are_renewals_due && !self.batch.is_ready(is_store_busy, log_has_room) {
@@ -74,6 +77,7 @@ impl Replica {
             let waiting_before = self.batch.len();
             let EntryContents { payload, commands, proposed, ttls } =
                 self.batch.take(self.date_command(), self.renewals.command(), log_has_room);
+            was_batch_left_out = self.batch.len() == waiting_before;
             let context = self.context();
             self.proposed.insert(context, proposed);
             let (epoch, index_before) = (self.consensus.epoch(), self.consensus.last().index);
@@ -83,9 +87,8 @@ impl Replica {
             let index_after = self.consensus.last().index;
             if index_after > index_before {
                 self.renewals.on_appended(index_after, ttls, self.consensus.applied(), &self.state);
-            } else if self.batch.len() == waiting_before {
-                // The refused entry had only renewals, because no other command waits or fits beside them. They are
-                // still unrecorded, so another pass would propose the same entry again.
+            } else if was_batch_left_out {
+                // The refused renewals are still unrecorded, so another pass would propose the same entry again.
                 return;
             }
             self.gathering.on_proposed(now, index_after, commands);

@@ -180,6 +180,10 @@ impl Replica {
         }
         match (why, write) {
             (NotAdded::Full, _) => self.respond(waiter, Err(Denied::Busy), effects),
+            // A new leader knows the cluster's version only when it has applied its log, and has started its master.
+            (NotAdded::TooNew(_), _) if self.mastering.is_none() => {
+                self.respond(waiter, Err(Denied::NotMaster), effects)
+            }
             // The refusal must also hold for the other copies of this write, so it goes through the log (V5).
             (NotAdded::TooNew(reason), Some((session, seq, first_incomplete))) => {
                 let placeholder = Command::Client { session, seq, first_incomplete, operation: too_new::placeholder() };
@@ -199,7 +203,7 @@ impl Replica {
             return false;
         };
         if waiter.origin.turn > earlier.origin.turn {
-            *earlier = waiter;
+            *earlier = WaitingRequest { too_new: earlier.too_new, ..waiter };
         }
         true
     }

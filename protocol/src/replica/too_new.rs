@@ -49,8 +49,6 @@ pub(super) fn placeholder() -> Operation {
 /// a placeholder. `reason` is given if this leader has appended a placeholder for the waiting request.
 pub(super) fn explain(command: &Command, answer: &Answer, reason: Option<TooNew>) -> Answer {
     if !matches!(answer, Answer::Refused(Refused::Invalid(text)) if text == PLACEHOLDER_REFUSAL) {
-        // This includes the stored reply to another copy, which an earlier leader has executed at a higher version
-        // than this leader had applied.
         return answer.clone();
     }
     match (reason, command) {

@@ -59,6 +59,13 @@ fn with_session() -> (Stalled, SessionId) {
     (Stalled { alone, waiting: None }, session)
 }
 
+/// Returns a try of a client's write, whose request number is also its sequence number.
+fn write(session: SessionId, number: u64, turn: u32, operation: Operation) -> Input {
+    let body = RequestBody::Write { session, seq: Seq(number), first_incomplete: Seq(1), operation };
+    let request = Request { origin: Origin { node: CLIENT, number, turn }, forwarded: false, body };
+    Input::Request { from: CLIENT, request }
+}
+
 #[test]
 fn a_confirmed_renewal_precedes_every_later_expiry() {
     let (mut node, session) = with_session();
@@ -99,9 +106,7 @@ fn r11_a_large_write_that_is_repeated_enters_the_log_once() {
     let before = node.alone.replica.consensus().last().index;
     for turn in 1..=3 {
         let operation = Operation::Put(Put::new("large", vec![7; 500_000]));
-        let body = RequestBody::Write { session, seq: Seq(1), first_incomplete: Seq(1), operation };
-        let request = Request { origin: Origin { node: NodeId(9), number: 2, turn }, forwarded: false, body };
-        assert!(node.step(Input::Request { from: NodeId(9), request }).send.is_empty());
+        assert!(node.step(write(session, 2, turn, operation)).send.is_empty());
     }
     assert_eq!(node.alone.replica.consensus().last().index, before.next());
     let responses = node.alone.step(Input::Persisted { seq: node.waiting.expect("an entry waits") });
@@ -115,20 +120,15 @@ fn r11_a_large_write_that_is_repeated_enters_the_log_once() {
 fn a_leader_that_hands_over_answers_a_large_write_behind_an_unrecorded_renewal() {
     let (mut fleet, [leader, successor, _]) = Fleet::new();
     let session = fleet.client;
-    let request = |number, body| {
-        let origin = Origin { node: CLIENT, number, turn: 1 };
-        Input::Request { from: CLIENT, request: Request { origin, forwarded: false, body } }
-    };
-    let put = |number, len| {
-        let operation = Operation::Put(Put::new("key", vec![7; len]));
-        request(number, RequestBody::Write { session, seq: Seq(number), first_incomplete: Seq(10), operation })
-    };
+    let put = |number, len| write(session, number, 1, Operation::Put(Put::new("key", vec![7; len])));
+    let renew = RequestBody::Renew { sessions: vec![session], heard: None };
+    let renew = Request { origin: Origin { node: CLIENT, number: 11, turn: 1 }, forwarded: false, body: renew };
     // The first write is on no disk yet, so the renewal waits for the next entry. The large write does not fit beside
     // the renewal, and the transfer makes consensus refuse every entry.
     let mut effects = Effects::new();
     for input in [
         put(10, 1),
-        request(11, RequestBody::Renew { sessions: vec![session], heard: None }),
+        Input::Request { from: CLIENT, request: renew },
         Input::Transfer { to: Some(NodeId(successor)) },
         put(12, 500_000),
     ] {
@@ -141,4 +141,31 @@ fn a_leader_that_hands_over_answers_a_large_write_behind_an_unrecorded_renewal()
     fleet.step(leader, Input::Surrendered { epoch: fleet.nodes[&leader].consensus().epoch() });
     fleet.pass(5_000);
     assert!(fleet.responses.iter().any(|response| response.origin.number == 12), "{:?}", fleet.responses);
+}
+
+#[test]
+fn a_write_that_does_not_fit_beside_the_renewals_follows_them_immediately() {
+    let (mut node, session) = with_session();
+    let sessions = Vec::from_iter((0..500).map(|_| node.alone.open_session()));
+    node.step(write(session, 2, 1, Operation::Put(Put::new("small", "1"))));
+    node.propose(Command::Renew { sessions });
+    // This is slightly less than the size at which an entry does not wait for the disk.
+    node.step(write(session, 3, 1, Operation::Put(Put::new("large", vec![7; 191 * 1024]))));
+    let before = node.alone.replica.consensus().last().index;
+
+    let seq = node.waiting.take().expect("an entry waits");
+    node.step(Input::Persisted { seq });
+    assert_eq!(node.alone.replica.consensus().last().index, before.next().next());
+}
+
+#[test]
+fn v5_a_repeated_write_that_is_too_large_keeps_the_reason_for_its_refusal() {
+    let (mut node, session) = with_session();
+    for turn in 1..=2 {
+        let operation = Operation::Put(Put::new("huge", vec![7; 2 * Version::NEWEST.max_command()]));
+        assert!(node.step(write(session, 2, turn, operation)).send.is_empty());
+    }
+    let responses = node.alone.step(Input::Persisted { seq: node.waiting.expect("an entry waits") });
+    let results = Vec::from_iter(responses.into_iter().map(|response| response.result));
+    assert!(matches!(results[..], [Ok(Answer::Refused(Refused::TooLarge { .. }))]), "{results:?}");
 }
