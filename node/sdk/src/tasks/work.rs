@@ -89,19 +89,16 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     })
 }
 
-/// Returns true if this finished task counts as the newest for the key, so that the history is not searched. For any
-/// other finished task, a later task may have used the key, and the record of that later task may have expired first.
+/// Returns true if this finished task is certainly the newest for the key, so that the history is not searched. For
+/// any other finished task, a later task may have used the key, and its record may have expired first.
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
     // A lingering record is retained only for a replay, and has released its key. So a later task may have used the key
     // since.
     if task.definition.options.is_lingering {
         return false;
     }
-    // While a task holds the key, no later task can take it.
-    let holds_key = task.definition.spec.once_key.as_deref() == Some(key);
-    // A task that was found without holding the key repeats an earlier task, for example as its replay. If it is done,
-    // the key's work has succeeded, and it is accepted. That does not prove that no later task has reused the key.
-    holds_key || task.stage == TaskStage::Done
+    // While a task holds the key, no later task can take it. A replay is found without holding the key.
+    task.definition.spec.once_key.as_deref() == Some(key)
 }
 
 /// Searches the task records. Also returns the task's view, if its record still exists.
@@ -129,6 +126,7 @@ mod tests {
     fn a_record_is_trusted_while_it_holds_its_key() {
         for stage in [TaskStage::Failed, TaskStage::Done] {
             let mut task = TaskDetails::new(TaskId(1), stage, TaskSpec::new("mail", "").into());
+            assert!(!is_newest(&task, "order"), "a replay does not hold the key");
             task.definition.spec.once_key = Some("order".into());
             assert!(is_newest(&task, "order"));
             task.definition.options.is_lingering = true;
