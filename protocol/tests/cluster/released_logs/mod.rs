@@ -165,7 +165,7 @@ fn checksum(value: &impl Serialize) -> [u8; 2] {
     (crc32c::crc32c(&wire::encode(value, MAX_FILE).expect("a small value")) as u16).to_le_bytes()
 }
 
-const RELEASES: [&str; 3] = ["0.8.0", "0.9.0", "0.10.0"];
+const RELEASES: [&str; 4] = ["0.8.0", "0.9.0", "0.10.0", "0.11.0"];
 const PARTS: [&str; 6] = ["digest", "bytes", "next_expiry", "answer", "waiting", "changes"];
 /// The number of entries between two snapshots.
 const SNAPSHOT_EVERY: usize = 200;
