@@ -458,7 +458,40 @@ const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(6);
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::shell::credentials::CredentialArgs;
+    use crate::shell::output::Color;
+    use crate::tasks::mock_node::MockNode;
+
+    #[tokio::test]
+    async fn a_fetch_goes_on_without_the_origin_only_if_the_task_is_gone() {
+        let node = MockNode::bind();
+        let frame = CommandFrame {
+            output: Output::new(Format::Table, Color::Never, true, true),
+            timeout: None,
+            nodes: vec![node.address()],
+            is_stale: false,
+            is_last_literal: false,
+            credentials: CredentialArgs::default(),
+        };
+        std::thread::spawn(move || {
+            for (status, code) in [("403 Forbidden", "forbidden"), ("404 Not Found", "not-found")] {
+                let refusal = json!({ "type": format!("about:blank#{code}"), "code": code, "detail": "refused" });
+                node.receive("\r\n\r\n").answer(status, &refusal.to_string());
+            }
+        });
+        let report = json!({
+            "exit_code": 0, "stdout": "", "stderr": "",
+            "returned_file": { "node": "1", "attempt": 1, "bytes": 1, "sha256": "00" },
+        });
+        let ended = json!({ "id": "t4", "kind": exec::KIND, "state": "done", "output": report.to_string() });
+        let ended: Document<Task> = serde_json::from_value(ended).unwrap();
+
+        assert_eq!(with_origin(ended.clone(), &frame).await.unwrap_err().code, Code::Forbidden);
+        assert_eq!(with_origin(ended.clone(), &frame).await.unwrap(), ended);
+    }
 
     #[test]
     fn the_budget_shows_failures_apart_from_dead_workers() {
