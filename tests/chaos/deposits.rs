@@ -1,6 +1,6 @@
 //! The chaos test of `examples/deposits`, which the guide quotes. It must find each planted bug, and nothing else.
 //!
-//! The quick tests use only the fault that shows each bug. With `TENURE_LONG=1`, the default schedule runs for many seeds.
+//! The quick tests use only the fault that shows each bug. The ignored test runs the default schedule for many seeds.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::stories::examples::example;
-use crate::support::{Turn, is_long, number_from, runtime, skipped};
+use crate::support::{Turn, number_from, runtime};
 
 /// Returns the deposits that were accepted, but not booked exactly once.
 async fn wrong_deposits(program: &Path, bug: &str, chaos: Chaos) -> anyhow::Result<Vec<u64>> {
@@ -98,12 +98,11 @@ fn the_service_without_bugs_outlasts_every_fault() {
     assert_eq!(runtime().block_on(wrong_deposits(&example("deposits"), "", chaos)).unwrap(), [0_u64; 0]);
 }
 
+/// This test must not run beside others. The workload makes one call at a time, so on a busy machine it keeps so few
+/// deposits in progress that a pause often meets none between its read and its write.
 #[test]
+#[ignore = "it takes 25 minutes, and needs an idle machine: run `.ci/run chaos`"]
 fn the_default_schedule_finds_each_bug_for_nine_of_ten_seeds_and_blames_no_correct_service() {
-    if !is_long() {
-        return skipped("it takes 25 minutes; set TENURE_LONG=1");
-    }
-    let _turn = Turn::take_heavy();
     let (program, first) = (example("deposits"), number_from("TENURE_CI_SEED", 0));
     for (bug, seeds) in [("fence", 10), ("idempotency", 10), ("memory", 10), ("", 50)] {
         let run = async |seed| {
