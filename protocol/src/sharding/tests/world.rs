@@ -4,6 +4,10 @@
 //! The actors are models that take a random time for their start, each message and their stop. Some handlers call
 //! another key. A host learns of its grants late, and so does a sender. A frozen host does nothing, and ends with its
 //! session, as the guard of a real one ensures.
+//!
+//! A few runs become *congested*: handlers wait for their calls into a moving shard, a backlog grows behind them, and
+//! its messages make further calls into that shard. The move then lasts until the stop timeout, and calls time out
+//! meanwhile. Unlike in a deadlock, the shard keeps handling messages. The tests check that such runs are rare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +20,7 @@ use super::laws::{Law, Ledger, MessageId, check};
 use crate::dice::Dice;
 use crate::mutants::{Bug, is_on};
 use crate::sharding::*;
-use crate::state::{ActorFailure, ShardAction, ShardSet};
+use crate::state::{ActorFailure, ShardAction, ShardSet, shard_of};
 use crate::types::{Fence, Nanos, NodeId, SessionId};
 use crate::version::Version;
 
@@ -36,6 +40,7 @@ pub(super) struct Counts {
     pub(super) accepted: usize,
     pub(super) handled: usize,
     pub(super) failed: usize,
+    pub(super) was_congested: bool,
 }
 
 /// Runs ten simulated seconds of traffic, shuts all nodes down together, and waits until all is quiet.
@@ -53,7 +58,8 @@ pub(super) fn simulate(seed: u64, faults: Faults) -> Result<Counts, Law> {
     let Ledger { accepted, handled, failed, .. } = &world.ledger;
     world.ledger.check_ended(accepted)?;
     let count = |fate: &BTreeSet<_>| marked.intersection(fate).count();
-    Ok(Counts { accepted: marked.len(), handled: count(handled), failed: count(failed) })
+    let was_congested = world.was_congested;
+    Ok(Counts { accepted: marked.len(), handled: count(handled), failed: count(failed), was_congested })
 }
 
 struct World {
@@ -63,6 +69,9 @@ struct World {
     version: Version,
     /// True if messages may fail that no actor has seen.
     excuses_failures: bool,
+    was_congested: bool,
+    /// The times at which the shards that are moving were revoked.
+    moving_since: BTreeMap<u32, u64>,
     ms: u64,
     cluster: Cluster,
     hosts: BTreeMap<SessionId, Process>,
@@ -134,6 +143,8 @@ impl World {
             faults,
             version: if is_old { Version::V10 } else { Version::V11 },
             excuses_failures: faults == Faults::All || (is_old && faults == Faults::Actors),
+            was_congested: false,
+            moving_since: BTreeMap::new(),
             ms: 0,
             cluster: Cluster::default(),
             hosts: BTreeMap::new(),
@@ -188,7 +199,7 @@ impl World {
     }
 
     /// Does what `Node::shutdown` does, on all nodes: delivers the buffered messages although more arrive, lets the
-    /// handlers finish, and only then gives up the shards. Returns those messages.
+    /// handlers finish for at most the stop timeout, and only then gives up the shards. Returns those messages.
     fn shut_down(&mut self) -> Result<BTreeSet<MessageId>, Law> {
         self.faults = Faults::None;
         let marked = self.ledger.accepted.clone();
@@ -200,11 +211,22 @@ impl World {
         self.ledger.check_ended(&marked)?;
         self.excuses_failures = true;
         Vec::from_iter(self.hosts.keys().copied()).into_iter().for_each(|session| self.quiesce(session));
-        while self.hosts.values().any(|it| matches!(it.phase, Phase::Serving | Phase::Quiescing)) {
+        let deadline = self.now() + SETTINGS.stop_timeout;
+        while self.now() < deadline && !self.busy_hosts().is_empty() {
             self.submit_any()?;
             self.advance()?;
         }
+        for session in self.busy_hosts() {
+            self.was_congested = true;
+            self.change(session, ShardAction::Drain);
+        }
         Ok(marked)
+    }
+
+    /// Returns the hosts that have not quiesced.
+    fn busy_hosts(&self) -> Vec<SessionId> {
+        let busy = self.hosts.iter().filter(|(_, it)| matches!(it.phase, Phase::Serving | Phase::Quiescing));
+        busy.map(|(session, _)| *session).collect()
     }
 
     fn quiesce(&mut self, session: SessionId) {
@@ -348,6 +370,9 @@ impl World {
                         Law::QuietAfterQuiescing,
                     )?;
                     self.ledger.on_handled(&key, (passed.from.port as usize, passed.message.id))?;
+                    let moving_since = self.moving_since.get(&shard_of(key.as_bytes(), SETTINGS.shards));
+                    self.was_congested |=
+                        !self.excuses_failures && moving_since.is_some_and(|since| self.ms - since > CONGESTED_MOVE_MS);
                     self.instance(session, &key).message = Some(passed);
                     self.tell_actor(20, session, key, ActorEvent::Work);
                 }
@@ -384,7 +409,10 @@ impl World {
                 }
                 SenderOrder::Replied(id, _) => self.ledger.on_replied((index, id)).map(|()| id),
                 SenderOrder::Failed(id, _, why) => {
-                    self.ledger.on_failed((index, id), &why, self.excuses_failures).map(|()| id)
+                    let has_timed_out =
+                        why == DeliveryFailure::Expired && self.ledger.open_calls.contains(&(index, id));
+                    let is_excused = self.excuses_failures || (self.was_congested && has_timed_out);
+                    self.ledger.on_failed((index, id), &why, is_excused).map(|()| id)
                 }
             }?;
             if let Some(caller) = self.callers.remove(&(index, id)) {
@@ -425,6 +453,8 @@ impl World {
     /// Tells the hosts and the senders about the shards, each after a delay of its own.
     fn publish(&mut self) {
         let set = self.cluster.set();
+        let moving = set.grants().filter(|(_, grant)| grant.is_revoked).map(|(_, grant)| grant.shard);
+        self.moving_since = moving.map(|shard| (shard, *self.moving_since.get(&shard).unwrap_or(&self.ms))).collect();
         for member in &set.members {
             self.after(40, Event::Input(member.session, ShardHostInput::Holding(member.holding.clone())));
         }
@@ -479,6 +509,9 @@ const STEP_MS: u64 = 5;
 
 /// The longest time for which a host refuses new work while other hosts continue.
 const REFUSAL_MAX_MS: u64 = 2000;
+
+/// A shard that still begins handlers this long after its revocation is congested. Nearly all moves take under a second.
+const CONGESTED_MOVE_MS: u64 = 10_000;
 
 /// The model's actors are nearly saturated, so the backlog of a fault can take minutes to handle. The casts that are
 /// left after the shutdown then wait for another minute.
