@@ -35,6 +35,7 @@ use protocol::state::{Holding, Query, ShardAction, ShardQuery};
 use protocol::{Fence, Revision};
 use ractor::{Actor, ActorId};
 use tokio::sync::oneshot;
+use tokio::task::coop::{consume_budget, unconstrained};
 
 use super::Sharded;
 use super::instance::{ErasedActor, ShardedInstance};
@@ -66,10 +67,12 @@ struct ShardHostDriver {
     reporter: TroubleReporter,
     instances: HashMap<Arc<str>, ShardedInstance>,
     /// The starts, messages, replies and ends that the host waits for. A future yields `None` if it has no event.
-    pending: FuturesUnordered<BoxFuture<'static, Option<HostingEvent>>>,
+    pending: PendingEvents,
     /// The requests to the cluster that are in progress.
     requests: HostFutures,
 }
+
+type PendingEvents = FuturesUnordered<BoxFuture<'static, Option<HostingEvent>>>;
 
 /// The result of a future in `pending`. The string is the key of an instance.
 enum HostingEvent {
@@ -125,7 +128,7 @@ impl ShardHostDriver {
                     self.step(ShardHostInput::Close);
                 }
                 Some(delivery) = deliveries.recv() => self.receive(delivery),
-                Some(event) = self.pending.next() => self.on_event(event),
+                Some(event) = next_event(&mut self.pending) => self.on_event(event),
                 () = &mut timer => {
                     deadline = None;
                     self.step(ShardHostInput::Tick);
@@ -134,11 +137,12 @@ impl ShardHostDriver {
                 }
             }
 
-            // Handles all other inputs that are ready, so that their responses share frames.
+            // Handles the other inputs that are ready, so that their responses share frames.
             for _ in 0..deliveries.len() {
                 deliveries.try_recv().into_iter().for_each(|delivery| self.receive(delivery));
             }
-            while let Some(Some(event)) = self.pending.next().now_or_never() {
+            for _ in 0..EVENTS_MAX {
+                let Some(Some(event)) = next_event(&mut self.pending).now_or_never() else { break };
                 self.on_event(event);
             }
             self.carry_out_orders();
@@ -157,6 +161,8 @@ impl ShardHostDriver {
             if deadline.replace(next) != Some(next) {
                 timer.set(tokio::time::sleep(next.since(actors::now())));
             }
+            // Events use none of the task's budget, so a stream of them would otherwise keep the thread for itself.
+            consume_budget().await;
         }
         self.finish(deliveries).await;
         Ok(())
@@ -176,7 +182,7 @@ impl ShardHostDriver {
                 if !self.host.owes_responses() {
                     return;
                 }
-                let Some(event) = self.pending.next().await else { return };
+                let Some(event) = next_event(&mut self.pending).await else { return };
                 self.on_event(event);
             }
         };
@@ -320,5 +326,41 @@ impl Drop for ShardHostDriver {
     }
 }
 
+/// Waits for the next future that resolves, regardless of Tokio's budget for the task.
+///
+/// Once a task has used up that budget, every channel reports that it is not ready. The set would then poll all its
+/// woken futures in vain, and again in each later turn of the task, so a backlog would take quadratic time.
+fn next_event(pending: &mut PendingEvents) -> impl Future<Output = Option<Option<HostingEvent>>> {
+    unconstrained(pending.next())
+}
+
+/// The most events that the host takes before it attends to its other inputs and sends its responses.
+const EVENTS_MAX: usize = 256;
+
 /// The time to wait for replies after the last actor has stopped.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn each_event_of_a_backlog_takes_one_poll() {
+        static POLLS: AtomicUsize = AtomicUsize::new(0);
+        let ready_event = |_| {
+            let (sender, mut receiver) = oneshot::channel();
+            assert!(sender.send(HostingEvent::Finished("room".into())).is_ok());
+            let counted = poll_fn(move |cx| {
+                POLLS.fetch_add(1, Ordering::Relaxed);
+                receiver.poll_unpin(cx).map(Result::ok)
+            });
+            counted.boxed()
+        };
+        let mut pending = PendingEvents::from_iter((0..10_000).map(ready_event));
+        while next_event(&mut pending).await.is_some() {}
+        assert_eq!(POLLS.load(Ordering::Relaxed), 10_000);
+    }
+}

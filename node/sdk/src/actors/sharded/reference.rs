@@ -25,6 +25,7 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::sharding::MESSAGE_MAX;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, Message};
+use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::{ShardedKind, client_depth};
@@ -99,7 +100,7 @@ impl ShardedKind {
         // The caller may drain the reference immediately, and ractor refuses to start an actor that is draining.
         // So the start must be complete here. `now_or_never` polls it once, and `unconstrained` keeps Tokio from making
         // it yield.
-        let start = tokio::task::unconstrained(ActorRuntime::spawn(None, reference, earlier));
+        let start = unconstrained(ActorRuntime::spawn(None, reference, earlier));
         let started =
             start.now_or_never().ok_or_else(|| Error::Invalid("ractor did not start the reference".into()))?;
         let (new, _) = started.map_err(|why| Error::Invalid(why.to_string()))?;
@@ -116,7 +117,8 @@ impl References {
     pub(super) async fn forwarded(&self) {
         let all =
             Vec::from_iter(self.0.lock().keys.values().flat_map(|key| &key.mailboxes).map(ReferenceMailbox::forwarded));
-        join_all(all).await;
+        // Within Tokio's budget, each turn of this task would poll all the futures, and complete only a few of them.
+        unconstrained(join_all(all)).await;
     }
 }
 
