@@ -101,17 +101,18 @@ fn the_service_without_bugs_outlasts_every_fault() {
 /// This test must not run beside others. The workload makes one call at a time, so on a busy machine it keeps so few
 /// deposits in progress that a pause often meets none between its read and its write.
 #[test]
-#[ignore = "it takes 25 minutes, and needs an idle machine: run `.ci/run chaos`"]
+#[ignore = "it takes 30 minutes, and needs an idle machine: run `.ci/run chaos`"]
 fn the_default_schedule_finds_each_bug_for_nine_of_ten_seeds_and_blames_no_correct_service() {
     let (program, first) = (example("deposits"), number_from("TENURE_CI_SEED", 0));
-    for (bug, seeds) in [("fence", 10), ("idempotency", 10), ("memory", 10), ("", 50)] {
+    // Five clusters at a time keep two CPUs busy, so the bug that needs a pause gets fewer.
+    for (bug, seeds, at_once) in [("fence", 10, 2), ("idempotency", 10, 5), ("memory", 10, 5), ("", 50, 5)] {
         let run = async |seed| {
             let (began, chaos) = (Instant::now(), Chaos::lasting(Duration::from_secs(25)).seed(seed));
             let wrong = wrong_deposits(&program, bug, chaos).await.unwrap();
             assert!(!bug.is_empty() || wrong.is_empty(), "seed {seed} blames the correct service: {wrong:?}");
             (!wrong.is_empty(), began.elapsed())
         };
-        let runs: Vec<_> = runtime().block_on(stream::iter(first..first + seeds).map(run).buffered(5).collect());
+        let runs: Vec<_> = runtime().block_on(stream::iter(first..first + seeds).map(run).buffered(at_once).collect());
         let (found, longest) = (runs.iter().filter(|run| run.0).count(), runs.iter().map(|run| run.1).max());
         println!("bug {bug:?}: {found} of {seeds} seeds find wrong deposits; the longest run took {longest:.0?}");
         assert!(bug.is_empty() || found >= 9, "only {found} of {seeds} seeds find the bug `{bug}`: {runs:?}");

@@ -199,7 +199,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
 
     // If the opening pause finds no leader, catching a node with a brief lock is all that it can do.
     let is_opening_pause = aims_at_every_leader && round.fault == Fault::Pause;
-    if is_opening_pause && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
+    if is_opening_pause && leader_roles.is_empty() && pause_brief_holders(target, round.clone()).await? {
         return Ok(true);
     }
 
@@ -240,7 +240,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
     // shutdown, also hits a node without a role.
     if aims_at_every_leader && !leader_roles.is_empty() {
         if is_opening_pause {
-            pause_brief_holder(target, round).await?;
+            pause_brief_holders(target, round).await?;
         } else {
             shut_down_follower(target, round).await?;
         }
@@ -298,8 +298,19 @@ async fn shut_down_follower(target: &mut impl Target, mut round: Round) -> Resul
     inject_fault(target, &round).await
 }
 
-/// Pauses a node that takes brief locks, such as one for each request, while it holds one. Returns false if no such
-/// node was seen.
+/// Twice pauses a node that takes brief locks, such as one for each request. Returns false if no such node was seen.
+///
+/// A single pause too often catches the node just before or after the work that its lock protects.
+async fn pause_brief_holders(target: &mut impl Target, round: Round) -> Result<bool, Diagnostic> {
+    let has_paused = pause_brief_holder(target, round.clone()).await?;
+    if has_paused {
+        calm_down(target, round.calm).await?;
+        pause_brief_holder(target, round).await?;
+    }
+    Ok(has_paused)
+}
+
+/// Pauses a node while it holds a brief lock. Returns false if no node was seen with one.
 ///
 /// The lock may be released before a pause begins. So the holders are read while the node is frozen, and after a miss,
 /// the node continues for a moment and is frozen again. All tries are one fault in the timeline.
