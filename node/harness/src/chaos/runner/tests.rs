@@ -225,12 +225,12 @@ async fn the_crash_of_a_majority_includes_the_only_voter() {
 }
 
 #[tokio::test]
-async fn the_first_pause_catches_a_brief_lock_with_or_without_a_leader() {
+async fn the_opening_pauses_a_brief_holder_twice_with_or_without_a_leader() {
     for seed in 0..20 {
         for leaders in [vec![], vec![0]] {
             let mut model = Model { brief_holder: Some(2), waits: seed, ..Model::led_by(&leaders) };
             let victims = model.victims(&[Fault::Pause], seed).await;
-            assert!(model.has_lost_brief_lock && victims.len() == leaders.len() + 1, "{victims:?}");
+            assert!(model.has_lost_brief_lock && victims.len() == leaders.len() + 2, "{victims:?}");
         }
     }
 }
