@@ -101,7 +101,7 @@ fn the_service_without_bugs_outlasts_every_fault() {
 /// This test must not run beside others. The workload makes one call at a time, so on a busy machine it keeps so few
 /// deposits in progress that a pause often meets none between its read and its write.
 #[test]
-#[ignore = "it takes 30 minutes, and needs an idle machine: run `.ci/run chaos`"]
+#[ignore = "it takes 45 minutes, and needs an idle machine: run `.ci/run chaos`"]
 fn the_default_schedule_finds_each_bug_for_nine_of_ten_seeds_and_blames_no_correct_service() {
     let (program, first) = (example("deposits"), number_from("TENURE_CI_SEED", 0));
     // Five clusters at a time keep two CPUs busy, so the bug that needs a pause gets fewer.
