@@ -76,8 +76,15 @@ impl Version {
     /// can take further fencing tokens under its grant.
     pub const V11: Self = Self(11);
 
+    /// The version of release 0.12.0.
+    pub const V12: Self = Self(12);
+
+    /// The version of the previous release, and the lowest at which a cluster serves requests. A cluster below it only
+    /// replays its log and rises.
+    pub const FLOOR: Self = Self(11);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V11;
+    pub const NEWEST: Self = Self::V12;
 
     /// Returns the next version.
     #[must_use]
