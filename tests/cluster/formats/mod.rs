@@ -8,6 +8,7 @@ mod format_14;
 mod format_15;
 mod format_16;
 mod part;
+mod tails;
 
 use std::path::Path;
 use std::process::Command;
