@@ -8,6 +8,8 @@
 
 mod clients;
 mod observer;
+mod older;
+mod release;
 mod submissions;
 
 use std::collections::BTreeMap;
@@ -19,34 +21,34 @@ use api::types::Members;
 use protocol::version::Version;
 use tenure::{Node, Profile};
 
-use crate::support::{BINARY, Clients, FirstRelease, Running, Submitters, TIMEOUT, TestCluster, Writer, command_of};
+use crate::support::{BINARY, Clients, Running, Submitters, TIMEOUT, TestCluster, Writer, command_of};
 use observer::Observer;
+use release::Release;
 use submissions::Submissions;
 
 #[test]
-fn three_nodes_of_the_first_release_are_replaced_under_load() {
-    let Some(first) = FirstRelease::unpack() else { return };
-    let (old, new) = (Build::Binary(first.path()), Build::Binary(BINARY.into()));
-    let mut upgrade = Upgrade::begin(&old);
+fn three_nodes_of_the_previous_release_are_replaced_under_load() {
+    const PREVIOUS: &str = Release::PREVIOUS.number;
+    let Some(previous) = Release::PREVIOUS.unpack() else { return };
+    let (old, new) = (Build::Binary(previous.path()), Build::Binary(BINARY.into()));
+    let mut upgrade = Upgrade::begin(&previous.path(), FLOOR);
     upgrade.replace(0, &new);
-    upgrade.until_builds(0, ["0.1.0", "0.1.0", RELEASE]);
+    upgrade.until_builds(0, [PREVIOUS, PREVIOUS, RELEASE]);
     upgrade.replace(1, &new);
-    upgrade.until_builds(0, ["0.1.0", RELEASE, RELEASE]);
+    upgrade.until_builds(0, [PREVIOUS, RELEASE, RELEASE]);
     upgrade.replace(1, &old);
-    upgrade.until_builds(0, ["0.1.0", "0.1.0", RELEASE]);
+    upgrade.until_builds(0, [PREVIOUS, PREVIOUS, RELEASE]);
     upgrade.replace(1, &new);
     upgrade.stop(2);
-    assert_eq!(upgrade.observer.version(), Some(1), "the last node had the old build until now");
+    assert_eq!(upgrade.observer.version(), Some(FLOOR), "the last node had the old build until now");
     upgrade.start(2, &new);
-    upgrade.until_version(NEWEST);
+    until_version(&upgrade.cluster, NEWEST);
     upgrade.until_builds(0, [RELEASE; 3]);
     upgrade.gives_no_session(
-        &first.path(),
-        &format!("the cluster has version {NEWEST}, and this node's release 0.1.0 speaks only up to 1"),
+        &previous.path(),
+        &format!("the cluster has version {NEWEST}, and this node's release {PREVIOUS} speaks only up to {FLOOR}"),
     );
-    // The database engine of that release writes to its own file whenever it is opened.
-    let message = format!("has format {}, this program reads format 6", format_of(NEWEST));
-    upgrade.refuses(0, &first.path(), &message, &["tenure.redb"]);
+    upgrade.refuses(0, &previous.path(), NEWEST, FLOOR);
     upgrade.start(0, &new);
     upgrade.finish();
 }
@@ -54,7 +56,7 @@ fn three_nodes_of_the_first_release_are_replaced_under_load() {
 #[test]
 fn nodes_of_the_next_version_join_one_by_one() {
     let (old, new) = (Build::Binary(BINARY.into()), Build::Next);
-    let mut upgrade = Upgrade::begin(&old);
+    let mut upgrade = Upgrade::begin(Path::new(BINARY), NEWEST);
     upgrade.replace(0, &new);
     upgrade.replace(1, &new);
     upgrade.replace(1, &old);
@@ -62,9 +64,8 @@ fn nodes_of_the_next_version_join_one_by_one() {
     upgrade.stop(2);
     assert_eq!(upgrade.observer.version(), Some(NEWEST), "the last node had the old build until now");
     upgrade.start(2, &new);
-    upgrade.until_version(NEWEST + 1);
-    let message = format!("has format {}, this program reads format {}", format_of(NEWEST + 1), format_of(NEWEST));
-    upgrade.refuses(0, Path::new(BINARY), &message, &[]);
+    until_version(&upgrade.cluster, NEWEST + 1);
+    upgrade.refuses(0, Path::new(BINARY), NEWEST + 1, NEWEST);
     // Node 0 stays away, because the store of this build does not read the data of the next version either.
     upgrade.finish();
 }
@@ -103,13 +104,9 @@ enum Build {
 }
 
 impl Upgrade {
-    /// Starts three nodes and their clients.
-    fn begin(build: &Build) -> Self {
-        let Build::Binary(program) = build else { panic!("the first nodes are processes") };
-        let cluster = TestCluster::with(|settings| {
-            settings.program.clone_from(program);
-            settings.slots = SLOTS;
-        });
+    /// Starts three nodes of a binary that speaks this cluster version, and their clients.
+    fn begin(program: &Path, version: u16) -> Self {
+        let cluster = cluster_of(program, version);
         Self {
             embedded: BTreeMap::new(),
             observer: Observer::start(&cluster),
@@ -159,13 +156,6 @@ impl Upgrade {
         self.writer.goes_on(&self.cluster);
     }
 
-    /// Waits until all nodes report this version of the cluster.
-    fn until_version(&self, version: u16) {
-        self.cluster.until("the version rises", || {
-            (0..3).all(|index| self.cluster.status(index).is_some_and(|status| status.version == Some(version)))
-        });
-    }
-
     /// Waits until the list of members, as this node shows it, has these builds.
     fn until_builds(&self, index: usize, builds: [&str; 3]) {
         self.cluster.until("the members show their builds", || {
@@ -177,21 +167,22 @@ impl Upgrade {
         });
     }
 
-    /// Stops a node, and checks that an older binary refuses its data with this message. Only the lock file and the
-    /// files in `except` may change.
-    fn refuses(&mut self, index: usize, older: &Path, message: &str, except: &[&str]) {
+    /// Stops a node with data of the cluster version `stored`, and checks that a binary that speaks only `spoken`
+    /// refuses this data. Only the lock file may change.
+    fn refuses(&mut self, index: usize, older: &Path, stored: u16, spoken: u16) {
+        let message = format!("has format {}, this program reads format {}", format_of(stored), format_of(spoken));
         self.stop(index);
         let data = self.cluster.processes.folder().join(self.cluster.processes.label(index));
         let read = || {
             let mut files = files(&data);
-            files.retain(|path, _| !path.ends_with("tenure.lock") && !except.iter().any(|name| path.ends_with(name)));
+            files.retain(|path, _| !path.ends_with("tenure.lock"));
             files
         };
         let before = read();
         self.cluster.processes.restart_as(index, older).expect("it starts");
         let (status, log) = self.cluster.until_ended(index);
         assert_eq!(status, "exit status: 1", "{log:#?}");
-        assert!(log.iter().any(|line| line.contains(message)), "{log:#?}");
+        assert!(log.iter().any(|line| line.contains(&message)), "{log:#?}");
         let after = read();
         let changed: Vec<_> = before.keys().filter(|path| before.get(*path) != after.get(*path)).collect();
         assert!(changed.is_empty() && before.len() == after.len(), "changed: {changed:?}");
@@ -221,6 +212,24 @@ impl Upgrade {
     }
 }
 
+/// Starts three nodes of a binary, and waits until they are ready and have this cluster version.
+fn cluster_of(program: &Path, version: u16) -> TestCluster {
+    let mut cluster = TestCluster::unready(|settings| {
+        program.clone_into(&mut settings.program);
+        settings.slots = SLOTS;
+    });
+    cluster.ready();
+    until_version(&cluster, version);
+    cluster
+}
+
+/// Waits until all nodes report this cluster version.
+fn until_version(cluster: &TestCluster, version: u16) {
+    cluster.until("the version rises", || {
+        (0..3).all(|index| cluster.status(index).is_some_and(|status| status.version == Some(version)))
+    });
+}
+
 /// Returns the content of all files in a directory.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
@@ -242,6 +251,9 @@ fn format_of(version: u16) -> u16 {
 
 /// The newest cluster version of this build.
 const NEWEST: u16 = Version::NEWEST.0;
+
+/// The cluster version of the previous release.
+const FLOOR: u16 = Version::FLOOR.0;
 
 /// The release of this build.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");

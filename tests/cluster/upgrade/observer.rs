@@ -61,7 +61,7 @@ impl Observer {
         cluster.brake.apply_during(|| cluster.until("all nodes have the same state", are_equal));
     }
 
-    /// Returns the greatest version of the cluster that a node has reported. Nodes of release 0.1.0 report none.
+    /// Returns the greatest version of the cluster that a node has reported.
     pub fn version(&self) -> Option<u16> {
         self.seen.lock().version
     }

@@ -1,4 +1,4 @@
-"""An upgrade from an earlier release, node by node: no request fails, tasks keep their options, and replicas agree."""
+"""An upgrade from the previous release, with a rollback: no request fails, tasks keep options, and replicas agree."""
 
 import lzma
 import shutil
@@ -12,7 +12,6 @@ from pathlib import Path
 
 from checks import expect
 
-from . import versions
 from .collector import collector
 from .nodes import MEMBERS, VOTERS, Node, Nodes
 from .outputs import Outputs
@@ -22,11 +21,13 @@ from .traffic import Traffic
 
 Figures = dict[str, object]
 
-# The node to upgrade, and the master of the stage that follows.
-# Old and new nodes of both roles meet old and new masters.
+# The node that changes its release, and the master of the stage that follows. Old and new nodes of both roles meet old
+# and new masters. In the rollback, the old release leads with the data that the new release has written as the master.
 MIXED_STAGES = {
     "new-member": (MEMBERS[0], VOTERS[0]),
     "one-new-voter": (VOTERS[0], VOTERS[0]),
+    "rolled-back": (VOTERS[0], VOTERS[0]),
+    "new-voter-again": (VOTERS[0], VOTERS[0]),
     "one-old-voter": (VOTERS[1], VOTERS[2]),
     "old-member": (VOTERS[2], VOTERS[1]),
 }
@@ -35,8 +36,8 @@ THREADS = 15
 
 
 def add_options(parser: ArgumentParser) -> None:
-    parser.add_argument("release", type=Path, help="binary of the earlier release, plain or packed by `xz`")
-    parser.add_argument("--package", type=Path, help="folder that contains its Python package, from release 0.7.0 on")
+    parser.add_argument("release", type=Path, help="binary of the previous release, plain or packed by `xz`")
+    parser.add_argument("package", type=Path, help="directory that contains the Python package of that release")
 
 
 def measure(options: Namespace) -> Iterator[Figures]:
@@ -69,79 +70,70 @@ class Upgrade:
         self.nodes = nodes
         self.begin = time.monotonic()
         self.kept: list[Sample] = []
-        self.outputs: Outputs | None = None
-        self.steps: Steps | None = None
         self.differences: list[str] = []
 
-    def run(self, package: Path | None) -> Iterator[Figures]:
+    def run(self, package: Path) -> Iterator[Figures]:
         nodes = self.nodes
         nodes.wait_for_version(nodes.old_version)
         with Traffic(nodes, package) as traffic:
-            if nodes.old_version >= versions.OUTPUT_FILES:
-                self.outputs = Outputs(nodes, traffic)
-            if package and nodes.old_version >= versions.STEPS:
-                self.steps = Steps(nodes, traffic, package)
-                self.steps.hand_over()
-                self.steps.fall_asleep()
-            yield self.exercise("old", traffic)
+            outputs, steps = Outputs(nodes, traffic), Steps(nodes, traffic, package)
+            steps.fall_asleep()
+            yield self.exercise("old", traffic, outputs)
             for stage, (index, master) in MIXED_STAGES.items():
-                nodes.upgrade(index)
+                nodes.switch_release(index)
                 nodes.transfer(master)
-                yield self.exercise(stage, traffic)
+                yield self.exercise(stage, traffic, outputs)
                 expect("the version of the mixed cluster", nodes.version(), nodes.old_version)
-            nodes.upgrade(MEMBERS[1])
+            nodes.switch_release(MEMBERS[1])
             nodes.wait_for_version(nodes.new_version)
             self.visit(Sample.read, self.kept, 2)
-            yield self.exercise("new", traffic)
+            yield self.exercise("new", traffic, outputs)
+            steps.hand_over()
         if not nodes.all[0].has_traces:
             print("left out: the traces in an upgrade, which need a binary with the feature `otel`", file=sys.stderr)
         nodes.restart()
         self.visit(Sample.read, self.kept, 3)
         self.visit(Sample.finish, self.kept, 1)
         traffic.check_totals()
-        if self.steps:
-            yield self.steps.wake()
+        yield steps.wake()
         yield {**self.conclude("restarted"), "rounds": traffic.rounds}
-        if self.outputs:
-            self.outputs.outlive_their_node()
+        outputs.outlive_their_node()
         expect("the number of wrong values", len(self.differences), 0)
 
-    def exercise(self, stage: str, traffic: Traffic) -> Figures:
+    def exercise(self, stage: str, traffic: Traffic, outputs: Outputs) -> Figures:
         """Submit two samples through each node. One runs in this stage, and the other after the restart."""
         kept = self.submit(f"{stage}-kept")
         self.visit(Sample.read, kept, *range(self.nodes.size))
         self.kept += kept
-        if self.nodes.version() >= versions.SCHEDULES:
-            self.visit(Sample.finish, self.submit(f"{stage}-run"), 1)
-        if self.outputs:
-            self.outputs.read()
+        self.visit(Sample.finish, self.submit(f"{stage}-run"), 1)
+        outputs.read()
         traffic.wait_for_progress()
         return self.conclude(stage)
 
     def submit(self, prefix: str) -> list[Sample]:
-        version = self.nodes.version()
-
         def through(node: Node) -> Sample:
-            sample = Sample(f"{prefix}-{node.name}", node, version, self.differences)
+            sample = Sample(f"{prefix}-{node.name}", node, self.differences)
             sample.submit()
             return sample
 
         with ThreadPoolExecutor(THREADS) as pool:
             return list(pool.map(through, self.nodes.all))
 
-    def visit(self, action: Callable[[Sample, Node, int], None], samples: list[Sample], *distances: int) -> None:
+    def visit(self, action: Callable[[Sample, Node], None], samples: list[Sample], *distances: int) -> None:
         """Apply the action to each sample, at the nodes that have these distances from the one that submitted it."""
-        nodes, version = self.nodes.all, self.nodes.version()
+        nodes = self.nodes.all
         visits = [
             (sample, nodes[(sample.origin.index + step) % len(nodes)]) for step in distances for sample in samples
         ]
         with ThreadPoolExecutor(THREADS) as pool:
-            list(pool.map(lambda visit: action(visit[0], visit[1], version), visits))
+            list(pool.map(lambda visit: action(*visit), visits))
 
     def conclude(self, stage: str) -> Figures:
         self.nodes.check()
         seconds = round(time.monotonic() - self.begin, 1)
-        return {"stage": stage, "version": self.nodes.version(), "wrong": len(self.differences), "seconds": seconds}
+        new = [node.name for node in self.nodes.all if node.is_new]
+        version, wrong = self.nodes.version(), len(self.differences)
+        return {"stage": stage, "new_nodes": new, "version": version, "wrong": wrong, "seconds": seconds}
 
     def report(self) -> None:
         """Print the first differences, and save the logs, which would be removed with the cluster."""

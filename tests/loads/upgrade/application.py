@@ -1,4 +1,4 @@
-"""An application of the Python package of an earlier release, and the module of its worker.
+"""An application of the Python package of the previous release, and the module of its worker.
 
 It reads the number of a round from each line of its input, and prints that number when the round has succeeded.
 """

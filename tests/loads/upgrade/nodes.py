@@ -12,8 +12,6 @@ from checks import expect, wait_until
 from client import HOST, TIMEOUT_S, Client, RequestError
 from cluster import Tenure, spawn
 
-from . import versions
-
 VOTERS = (0, 1, 2)
 MEMBERS = (3, 4)
 FORMATS = Path(__file__).parents[3] / "docs/operating/upgrade.md"
@@ -21,11 +19,10 @@ FORMATS = Path(__file__).parents[3] / "docs/operating/upgrade.md"
 
 @dataclass(frozen=True)
 class Node:
-    """A node with one binary, which knows the cluster versions up to `speaks`. Requests are never retried."""
+    """A node with the old or the new binary. Requests are never retried."""
 
     index: int
     port: int
-    speaks: int
     is_new: bool
     # The released binaries lack the feature `otel`.
     has_traces: bool = False
@@ -36,11 +33,6 @@ class Node:
     @property
     def name(self) -> str:
         return f"n{self.index}"
-
-    @property
-    def knows_version(self) -> bool:
-        """Return true unless this is an old node without the log, which takes every cluster for one of version 1."""
-        return self.is_new or self.index in VOTERS
 
     def get(self, path: str) -> Any:
         return self.request("GET", path)
@@ -66,14 +58,12 @@ class Nodes(Tenure):
         super().__init__(old)
         self.old, self.new, self.collector = old, new, collector
         self.old_version, self.new_version = version_of(old), newest_version()
-        self.all = [Node(index, port, self.old_version, is_new=False) for index, port in enumerate(self.http_ports)]
+        self.all = [Node(index, port, is_new=False) for index, port in enumerate(self.http_ports)]
 
     def arguments(self, index: int, data: Path) -> list[str]:
         # A busy machine can keep the timers of `wan`. With frequent snapshots, a restart reads a snapshot and the log.
         flags = [f"--label=name=n{index}", "--label=site=here", "--profile=wan", "--snapshot-every=200"]
-        actors = ["--demo-actors"] if self.old_version >= versions.ACTORS else []
-        commands = ["--allow-exec"] if self.old_version >= versions.OUTPUT_FILES else []
-        return super().arguments(index, data) + flags + actors + commands
+        return [*super().arguments(index, data), *flags, "--demo-actors", "--allow-exec"]
 
     def start(self, index: int, stack: ExitStack) -> subprocess.Popen[bytes]:
         traces = (
@@ -89,14 +79,16 @@ class Nodes(Tenure):
         """Return the HTTP addresses of all nodes, beginning with this one."""
         return ",".join(f"{HOST}:{self.http_ports[(first + step) % self.size]}" for step in range(self.size))
 
-    def upgrade(self, index: int) -> None:
+    def switch_release(self, index: int) -> None:
+        """Upgrade an old node, or roll a new node back."""
+        is_new = not self.all[index].is_new
         self.processes[index].terminate()
         expect(f"the exit code of the {self.all[index]}", self.processes[index].wait(TIMEOUT_S), 0)
-        self.binary = self.new
+        self.binary = self.new if is_new else self.old
         self.processes[index] = self.start(index, self.stack)
         self.wait_until_ready()
-        has_traces = "this build exports no traces" not in self.log(index)
-        self.all[index] = Node(index, self.http_ports[index], self.new_version, is_new=True, has_traces=has_traces)
+        has_traces = is_new and "this build exports no traces" not in self.log(index)
+        self.all[index] = Node(index, self.http_ports[index], is_new, has_traces)
 
     def restart(self) -> None:
         """Kill all nodes before any starts again, so that the state comes from the disks."""
@@ -122,8 +114,7 @@ class Nodes(Tenure):
         def are_ready() -> bool:
             self.check_processes()
             with suppress(RequestError):
-                # Release 0.1.0 lacks the field.
-                return all(node.get("status").get("ready", not node.is_new) for node in self.all)
+                return all(node.get("status")["ready"] for node in self.all)
             return False
 
         wait_until("all nodes are ready", are_ready)
@@ -132,8 +123,8 @@ class Nodes(Tenure):
         return [self.all[index].get("status") for index in VOTERS]
 
     def version(self) -> int:
-        """Return the cluster version that all voters have reached. Release 0.1.0 shows none."""
-        return min(int(status.get("version") or 1) for status in self.statuses())
+        """Return the cluster version that all voters have reached."""
+        return min(int(status["version"] or 0) for status in self.statuses())
 
     def wait_for_version(self, version: int) -> None:
         wait_until(f"the cluster has version {version}", lambda: self.version() >= version)

@@ -1,4 +1,4 @@
-"""Outputs that the earlier release has kept on one node. After the upgrade, they outlive that node."""
+"""Outputs that the previous release has kept on one node. After the upgrade, they outlive that node."""
 
 from checks import expect, wait_until
 from files.copies import has_copies

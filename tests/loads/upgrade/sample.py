@@ -7,7 +7,6 @@ from typing import Any
 
 from checks import differences, expect, wait_until
 
-from . import versions
 from .nodes import Node
 
 Fields = dict[str, Any]
@@ -23,11 +22,10 @@ class Sample:
     The input of each task is its role in the sample.
     """
 
-    def __init__(self, name: str, origin: Node, version: int, found: list[str]) -> None:
-        self.name, self.origin, self.version, self.found = name, origin, version, found
-        self.is_plain = version < versions.SCHEDULES
+    def __init__(self, name: str, origin: Node, found: list[str]) -> None:
+        self.name, self.origin, self.found = name, origin, found
         self.trace = secrets.token_hex(16)
-        self.tenant = None if self.is_plain else f"tenant-{name}"
+        self.tenant = f"tenant-{name}"
         self.options: Fields = {
             "priority": 2,
             "retries": 7,
@@ -35,18 +33,15 @@ class Sample:
             "timeout_ms": HOUR_MS,
             "keep_ms": 2 * HOUR_MS,
             "needs": {"site": "here"},
+            "limits": [name],
+            "one_per": f"one-{name}",
         }
-        if not self.is_plain:
-            self.options |= {"limits": [name], "one_per": f"one-{name}"}
         self.ids: dict[str, str] = {}
         # The expected answers of `task get`, by the id of the task.
         self.views: dict[str, Fields] = {}
 
     def submit(self) -> None:
         node = self.origin
-        if self.is_plain:
-            self.add("first")
-            return
         node.request("PUT", f"limits/{self.name}", {"at_once": 3})
         self.fail_two_tasks()
         self.replay(node, "replayed-early")
@@ -59,8 +54,7 @@ class Sample:
         self.run_schedule(node)
 
     def task(self, role: str) -> Fields:
-        tenant = {"tenant": self.tenant} if self.tenant else {}
-        return {"kind": self.name, "payload": role, "queue": True, **tenant, **self.options}
+        return {"kind": self.name, "payload": role, "queue": True, "tenant": self.tenant, **self.options}
 
     def add(self, role: str, **fields: object) -> None:
         body = {**self.task(role), "once_key": f"{self.name}-{role}", **fields}
@@ -98,32 +92,26 @@ class Sample:
     def run_schedule(self, node: Node) -> None:
         self.note(node.post(f"schedules/{self.name}/run")["id"])
 
-    def read(self, node: Node, version: int) -> None:
+    def read(self, node: Node) -> None:
         """Compare the answers of a node with the submitted values."""
-        hidden = hidden_fields(node, version)
         for task, view in self.views.items():
             answer = node.get(f"tasks/{task}")
             if view.get("deadline_ms") == ANY_DEADLINE and answer.get("deadline_ms"):
                 # The cluster computes the deadline, so the first answer sets the expected value.
                 view["deadline_ms"] = answer["deadline_ms"]
-            self.compare(node, task, answer, without(view, hidden))
-        if not self.is_plain:
-            schedule: Fields = {**DATES, "kind": self.name}
-            if node.speaks >= versions.SHOWN_OPTIONS:
-                schedule |= {"tenant": self.tenant, "options": self.options}
-            self.compare(node, "the schedule", node.get(f"schedules/{self.name}"), schedule)
-            self.compare(node, "the limit", node.get(f"limits/{self.name}"), {"at_once": 3})
+            self.compare(node, task, answer, view)
+        schedule = {**DATES, "kind": self.name, "tenant": self.tenant, "options": self.options}
+        self.compare(node, "the schedule", node.get(f"schedules/{self.name}"), schedule)
+        self.compare(node, "the limit", node.get(f"limits/{self.name}"), {"at_once": 3})
 
-    def finish(self, node: Node, version: int) -> None:
+    def finish(self, node: Node) -> None:
         """Run all tasks in an external worker at this node, and check what the worker gets."""
-        expected = ["first"]
-        if not self.is_plain:
-            self.undo(node)
-            self.replay(node, "replayed-late")
-            self.run_schedule(node)
-            self.read(node, version)
-            node.request("DELETE", f"sessions/{self.session}")
-            expected += ["dependent", "replayed-early", "replayed-late", "scheduled", "scheduled"]
+        self.undo(node)
+        self.replay(node, "replayed-late")
+        self.run_schedule(node)
+        self.read(node)
+        node.request("DELETE", f"sessions/{self.session}")
+        expected = ["first", "dependent", "replayed-early", "replayed-late", "scheduled", "scheduled"]
         with worker(node, self.name) as path:
             roles = [complete(node, path, self.fetch(node, path)) for _ in expected]
             expect(f"the tasks of {self.name} that the {node} has run", sorted(roles), sorted(expected))
@@ -141,27 +129,14 @@ class Sample:
         """Return the next attempt, after a check of its time limit and its trace."""
         attempt = poll(node, path, self.name)
         expected: Fields = {"timeout_ms": HOUR_MS}
-        if attempt["id"] in self.ids.values() and not self.is_plain and self.origin.has_traces and node.has_traces:
-            expected["trace"] = self.trace
-            if self.version >= versions.TRACE_STATE:
-                expected["tracestate"] = f"sample={self.name}"
+        if attempt["id"] in self.ids.values() and self.origin.has_traces and node.has_traces:
+            expected |= {"trace": self.trace, "tracestate": f"sample={self.name}"}
         trace = (attempt.get("traceparent") or "-").split("-")[1]
         self.compare(node, attempt["attempt"], {**attempt, "trace": trace}, expected)
         return attempt
 
     def compare(self, node: Node, subject: str, answer: Any, expected: Fields) -> None:
         self.found.extend(differences(f"{subject} of {self.name}, at the {node}", answer, expected))
-
-
-def hidden_fields(node: Node, version: int) -> set[str]:
-    """Return the fields of a task that this node is known not to show at this cluster version."""
-    if not node.knows_version or version < versions.SCHEDULES:
-        return {"options", "tenant", "after", "deadline_ms", "replay"}
-    return {"options"} if node.speaks < versions.SHOWN_OPTIONS else set()
-
-
-def without(fields: Fields, names: set[str]) -> Fields:
-    return {name: value for name, value in fields.items() if name not in names}
 
 
 @contextmanager

@@ -14,12 +14,10 @@ from cluster import spawn
 from order_faults import PAUSE_S
 from workflows import ROOT, drain
 
-from . import versions
 from .nodes import VOTERS, Node, Nodes
 from .traffic import Traffic
 
-WAITS = ("sleep", "signal", "call", "map", "pause")
-PARALLEL_WAITS = ("gather", "first")
+WAITS = ("sleep", "signal", "call", "map", "pause", "gather", "first")
 NEW_PACKAGE = ROOT / "clients/python/src"
 
 
@@ -39,10 +37,9 @@ class Steps:
 
     def fall_asleep(self) -> None:
         """Let old workers bring a task to each kind of wait."""
-        waits = (*WAITS, *(PARALLEL_WAITS if self.nodes.old_version >= versions.PARALLEL_STEPS else ()))
         for line in self.packages:
             with self.worker(self.packages["old"], line, "early"):
-                self.sleepers[line] = {wait: self.start_sleeper(wait, line) for wait in waits}
+                self.sleepers[line] = {wait: self.start_sleeper(wait, line) for wait in WAITS}
 
     def start_sleeper(self, wait: str, line: str) -> str:
         kind = "releases.branches" if wait == "gather" else "releases.sleeper"
@@ -57,8 +54,8 @@ class Steps:
         return task
 
     def hand_over(self) -> None:
-        """Let a new worker gather, and then drain it between two steps."""
-        with self.worker(NEW_PACKAGE, "relay", "early"):
+        """Let an old worker gather, drain it between two steps, and let a new worker continue."""
+        with self.worker(self.packages["old"], "relay", "early"):
             task = self.submit("releases.relay", [], "relay", "relay")
             wait_until("the relay has gathered", lambda: "relay/lap-1" in self.journal.read_text())
         with self.worker(NEW_PACKAGE, "relay", "late"):
@@ -69,9 +66,8 @@ class Steps:
             with self.worker(self.packages[line], line, "late"):
                 self.node.post(f"tasks/{tasks['sleep']}/steps/skip", name="sleep")
                 self.node.post(f"tasks/{tasks['signal']}/signals/signal", value='"yes"')
-                if "gather" in tasks:
-                    self.node.post(f"tasks/{tasks['gather']}/signals/signal", value='"yes"')
-                    self.node.post(f"tasks/{tasks['first']}/signals/event/queue", value='"new"')
+                self.node.post(f"tasks/{tasks['gather']}/signals/signal", value='"yes"')
+                self.node.post(f"tasks/{tasks['first']}/signals/event/queue", value='"new"')
                 for task in tasks.values():
                     self.check_end(task)
         return {"stage": "woken", **{f"{line}_workers": list(tasks) for line, tasks in self.sleepers.items()}}

@@ -1,4 +1,4 @@
-"""The clients and external workers of the earlier release, which keep working while the nodes are replaced."""
+"""The clients and external workers of the previous release, which keep working while the nodes are replaced."""
 
 import subprocess
 import sys
@@ -13,7 +13,6 @@ from checks import CheckError, expect, wait_until
 from client import TIMEOUT_S
 from cluster import environment, spawn
 
-from . import versions
 from .nodes import MEMBERS, VOTERS, Nodes
 
 APPLICATION = str(Path(__file__).with_name("application.py"))
@@ -24,27 +23,25 @@ PAUSE_S = 0.3
 class Traffic:
     """Clients that run while the `with` block lasts. They fail over automatically, and the test repeats no request."""
 
-    def __init__(self, nodes: Nodes, package: Path | None) -> None:
+    def __init__(self, nodes: Nodes, package: Path) -> None:
         self.nodes, self.package = nodes, package
-        self.has_schedules = nodes.old_version >= versions.SCHEDULES
         self.stopped = Event()
         self.workers: list[subprocess.Popen[bytes]] = []
 
     def __enter__(self) -> Self:
-        clients = {"keys": self.write_key, "tasks": self.run_task}
+        clients = {
+            "keys": self.write_key,
+            "tasks": self.run_task,
+            "outside": self.run_outside_task,
+            "actors": self.call_actor,
+            "python": self.run_application,
+        }
         with ExitStack() as stack:
-            if self.has_schedules:
-                self.start_worker(self.command(MEMBERS[0], "worker", "exec", "copy", "--slots=2", "--", "cat"), stack)
-                self.nodes.all[0].request(
-                    "PUT", "schedules/tick", {"every_ms": 1000, "task": {"kind": "copy", "queue": True}}
-                )
-                clients["outside"] = self.run_outside_task
-            if self.nodes.old_version >= versions.ACTORS:
-                clients["actors"] = self.call_actor
-            if self.package:
-                self.start_worker(self.python("-m", "tenure", "worker", APPLICATION), stack)
-                self.start_application(stack)
-                clients["python"] = self.run_application
+            self.start_worker(self.command(MEMBERS[0], "worker", "exec", "copy", "--slots=2", "--", "cat"), stack)
+            tick = {"every_ms": 1000, "task": {"kind": "copy", "queue": True}}
+            self.nodes.all[0].request("PUT", "schedules/tick", tick)
+            self.start_worker(self.python("-m", "tenure", "worker", APPLICATION), stack)
+            self.start_application(stack)
             self.rounds = dict.fromkeys(clients, 0)
             pool = stack.enter_context(ThreadPoolExecutor(len(clients)))
             stack.callback(self.stopped.set)
@@ -104,12 +101,11 @@ class Traffic:
             return all(self.rounds[name] > count + 1 for name, count in before.items())
 
         wait_until("all clients have advanced", have_advanced)
-        if self.has_schedules:
-            node = self.nodes.all[0]
-            last = node.get("schedules/tick")["last_task"]
-            wait_until("the schedule is due", lambda: node.get("schedules/tick")["last_task"] != last)
-            task = node.get("schedules/tick")["last_task"]
-            expect("the task of the schedule", node.get(f"tasks/{task}?wait=30s")["state"], "done")
+        node = self.nodes.all[0]
+        last = node.get("schedules/tick")["last_task"]
+        wait_until("the schedule is due", lambda: node.get("schedules/tick")["last_task"] != last)
+        task = node.get("schedules/tick")["last_task"]
+        expect("the task of the schedule", node.get(f"tasks/{task}?wait=30s")["state"], "done")
 
     def check_clients(self) -> None:
         """Raise the error of a client that has failed."""
@@ -121,8 +117,7 @@ class Traffic:
         """Check that the cluster has every acknowledged key and deposit."""
         keys = self.run(0, "kv", "ls", "keys/", "--output=name").split()
         expect("the keys", set(keys), {f"keys/{number + 1}" for number in range(self.rounds["keys"])})
-        if "actors" in self.rounds:
-            self.call_actor(self.rounds["actors"] + 1)
+        self.call_actor(self.rounds["actors"] + 1)
 
     def run(self, first: int, *arguments: str) -> str:
         """Run the old command line, which asks this node first, and return its output."""
