@@ -23,6 +23,7 @@ mod files;
 mod keys;
 mod loads {
     mod floods;
+    mod slow_clients;
 }
 mod stories;
 mod support;

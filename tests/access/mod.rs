@@ -3,6 +3,7 @@
 mod audit;
 mod https;
 mod joins;
+mod other_users;
 mod secrets;
 mod tokens;
 mod traffic;

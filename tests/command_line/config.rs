@@ -103,7 +103,6 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
         ("cluster = ''", "a cluster's name must have 1 to"),
         ("ephemeral = true; data = 'kept'", "exclude each other"),
         ("resource = ['a=1', 'a=2']", "the resource `a` has two amounts"),
-        ("require-token = true", "requires tokens also needs a secret"),
         ("https = true", "HTTPS needs a certificate"),
         ("listen = '0.0.0.0:0'", "not a loopback address"),
         ("listen = '0.0.0.0:0'; insecure = true", "other nodes cannot connect"),

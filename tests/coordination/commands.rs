@@ -282,7 +282,7 @@ fn whoever_follows_ends_with_its_reader() {
 
 #[test]
 fn a_command_needs_no_home_folder_and_no_view_of_other_processes() {
-    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--insecure".into()]));
     let node = cluster.processes.http(0);
     let run = |wrapper: &str| {
         // The binary is passed as an open file, because another user may not reach its directory.

@@ -263,7 +263,7 @@ fn a_process_of_another_user_that_the_guardian_may_not_kill_holds_up_nobody() {
     if !getuid().is_root() {
         return skipped("only root can start processes of other users");
     }
-    let cluster = TestCluster::of_any_size();
+    let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--insecure".into()]));
     let folder = cluster.processes.folder();
     // This program runs as root, no matter which user starts it, and so does everything that it starts.
     let root = folder.join("root");

@@ -170,8 +170,8 @@ pub(crate) struct StartArgs {
     /// refused, and who changed voters, tokens or secrets. SIGHUP reopens the file
     #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
     audit_log: Option<PathBuf>,
-    /// Allow unencrypted traffic on addresses that other machines can reach. With --secret, this affects only HTTP,
-    /// which then requires no token
+    /// Give everyone who reaches the node full access, without encryption. With --secret, the links between nodes stay
+    /// protected
     #[arg(long, env = "TENURE_INSECURE")]
     insecure: bool,
     /// Time for which a voter may be unreachable before another node replaces it
@@ -217,8 +217,7 @@ pub(crate) struct StartArgs {
     /// Format of log lines
     #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, default_value = "pretty")]
     log_format: crate::node::log::LogFormat,
-    /// Require a token from local HTTP clients too, except on the Unix socket. Needs --secret, because other users of
-    /// the machine could otherwise connect as if they were a node
+    /// Require a token from the node's user and root too, except on the Unix socket
     #[arg(long, env = "TENURE_REQUIRE_TOKEN")]
     require_token: bool,
     /// Serve HTTPS even if the address is only reachable from this machine

@@ -23,6 +23,7 @@ mod launch;
 mod linger;
 #[cfg(target_os = "linux")]
 mod linux;
+pub mod local_users;
 pub mod partition;
 mod portable;
 mod sample;
@@ -105,6 +106,9 @@ pub trait System: Sync {
 
     /// Returns the process at the other end of a socket.
     fn peer(&self, stream: &UnixStream) -> io::Result<SocketPeer>;
+
+    /// Opens the table of the TCP sockets in the network namespace of the calling thread.
+    fn socket_table(&self) -> io::Result<Box<dyn SocketTable>>;
 
     /// Returns the known TCP listeners of this machine that have this port.
     fn listeners(&self, port: u16) -> Vec<Listener>;
@@ -271,6 +275,13 @@ pub trait System: Sync {
 pub trait SleepAwareTimer: Send + Sync {
     /// Sets the timer to fire once, after at least `wait`, which is not zero. This replaces an earlier setting.
     fn set(&self, wait: Duration);
+}
+
+/// The TCP sockets of a network namespace.
+pub trait SocketTable: Send + Sync {
+    /// Returns the id of the user that holds the socket with these two addresses. A listener has an unspecified
+    /// `remote` with the port 0.
+    fn owner(&self, local: SocketAddr, remote: SocketAddr) -> Option<u32>;
 }
 
 /// A function that waits for the next signal. It returns `None` for a signal that a terminal has sent or that has no

@@ -23,7 +23,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::{
-    FileStat, Launch, Listener, Process, SignalReader, SleepAwareTimer, SocketPeer, System, lower_open_files, uptime,
+    FileStat, Launch, Listener, Process, SignalReader, SleepAwareTimer, SocketPeer, SocketTable, System,
+    lower_open_files, uptime,
 };
 
 /// The system without the calls of Linux.
@@ -68,6 +69,10 @@ impl System for Portable {
 
     fn peer(&self, _: &UnixStream) -> io::Result<SocketPeer> {
         Err(needs_linux("finding the process behind a socket"))
+    }
+
+    fn socket_table(&self) -> io::Result<Box<dyn SocketTable>> {
+        Err(needs_linux("finding the user behind a TCP connection"))
     }
 
     fn listeners(&self, _: u16) -> Vec<Listener> {

@@ -16,9 +16,11 @@
 //!
 //! # Invariants
 //!
-//! * A client beyond loopback uses HTTPS and has a token, unless the node is `insecure`: see `protection` and `access`.
-//! * A node that needs no token serves only requests that name a loopback host and do not come from another web site,
-//!   unless it is `insecure`.
+//! * Only the node's user and root, on loopback, get in without a token, and HTTP beyond loopback is encrypted, unless
+//!   the node is `insecure`: see `protection` and `admission`. A token that is presented always limits its client.
+//! * A node that trusts its own user serves only requests that name a loopback host and do not come from another web
+//!   site.
+//! * Large bodies, responses and events share one budget of bytes: see `budget`.
 //! * Every body, every wait and the number of streams are limited. A stream beyond the limit gets the error `busy`.
 //! * The connections of a node are also limited, and so is the time for the head of a request: see `listening` and
 //!   `newcomers`.
@@ -49,7 +51,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::access::admission::ClientAdmission;
+use self::access::admission::{ClientAdmission, Exempt};
 use self::access::protection;
 use self::access::protection::Protection;
 use self::cluster::masters;
@@ -57,6 +59,7 @@ use self::coordination::right_watch;
 use self::keys::revision_times;
 use self::monitoring::history;
 use self::server::app::App;
+use self::server::budget::Budget;
 use self::server::entrance::Entrance;
 use self::server::routes::Routes;
 use self::server::socket::Socket;
@@ -82,6 +85,8 @@ pub(crate) struct SharedHttpState {
     payloads: Arc<payloads::PayloadHashes>,
     /// Cancelled when the node stops, to end long waits.
     stopping: CancellationToken,
+    /// Limits the memory of all request bodies, responses and events.
+    budget: Budget,
     /// Limits the number of *streams*, the responses that stay open to deliver server-sent events.
     streams: streams::Streams,
     /// Ends streams and long polls when this node is cut off, so that their clients can turn to another node.
@@ -98,6 +103,7 @@ pub(crate) struct SharedHttpState {
 
 impl HttpState {
     fn new(node: Arc<dyn NodeAccess>, streams: usize, stopping: CancellationToken, is_private: bool) -> Self {
+        let budget = Budget::default();
         let shared = SharedHttpState {
             node,
             kinds: Arc::default(),
@@ -105,7 +111,8 @@ impl HttpState {
             streams: streams::Streams::new(streams, stopping.clone()),
             stopping,
             outages: outages::Outages::default(),
-            right_readers: right_watch::Readers::default(),
+            right_readers: right_watch::Readers::new(budget.clone()),
+            budget,
             masters: Arc::default(),
             history: history::MetricsHistory::default(),
             revision_times: Arc::default(),
@@ -156,20 +163,21 @@ impl HttpServer {
         let is_private = address.ip().is_loopback() || protection.https.is_some();
         let state = HttpState::new(node, limits.streams, stopping.clone(), is_private);
 
-        // Serve the TCP listener. `admission` says whether requests need a token.
-        let Protection { https, admission, is_guarded } = protection;
-        let app = router(state.clone(), admission, is_guarded);
-        let tcp = listening::serve(settings.listener, https, app, limits, stopping.clone());
+        // Serve the TCP listener.
+        let Protection { https, admission } = protection;
+        let (app, budget) = (router(state.clone(), admission.clone()), state.budget.clone());
+        let tcp = listening::serve(settings.listener, https, app, limits, budget.clone(), stopping.clone());
 
         // Three background loops run beside the listeners. They keep the fields of the same names up to date.
         let masters = masters::watch(state.clone());
         let history = stopping.clone().run_until_cancelled_owned(history::record(state.clone()));
         let outages = stopping.clone().run_until_cancelled_owned(outages::detect(state.clone()));
 
-        // The optional Unix socket serves the same routes, and needs no token.
+        // The optional Unix socket serves the same routes. It has checked the user of each connection itself.
         let unix = socket.map(|socket| {
             let state = HttpState { is_private: true, ..state };
-            socket::serve(socket, router(state, ClientAdmission::Open, false), stopping.clone())
+            let app = router(state, ClientAdmission { exempt: Exempt::Everyone, ..admission });
+            socket::serve(socket, app, budget, stopping.clone())
         });
         let task = runtime.spawn(vital("the HTTP server", async move {
             tokio::join!(tcp, OptionFuture::from(unix), masters, history, outages);
@@ -195,9 +203,8 @@ impl Drop for HttpServer {
     }
 }
 
-/// Returns the function that handles the requests of a listener. If `is_guarded`, it serves only requests for a
-/// loopback host.
-fn router(state: HttpState, admission: ClientAdmission, is_guarded: bool) -> App {
+/// Returns the function that handles the requests of a listener.
+fn router(state: HttpState, admission: ClientAdmission) -> App {
     let mut routes = Routes::default();
     for add in [
         tasks::routes,
@@ -211,7 +218,7 @@ fn router(state: HttpState, admission: ClientAdmission, is_guarded: bool) -> App
         add(&mut routes);
     }
     // The entrance is the middleware: the steps that every request passes before and after its handler.
-    let entrance = Arc::new(Entrance { router: routes.finish(), state, admission, is_guarded });
+    let entrance = Arc::new(Entrance { router: routes.finish(), state, admission });
     App::new(move |request| entrance.clone().pass(Box::new(request)))
 }
 

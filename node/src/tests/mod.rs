@@ -430,8 +430,6 @@ async fn a_node_that_cannot_start_says_why() {
     assert_eq!(refused(single().listen("192.0.2.1:7400")).await.0, Code::Config);
     assert_eq!(refused(single().http("0.0.0.0:0")).await.0, Code::Config);
     assert_eq!(refused(single().listen("nonsense")).await.0, Code::Config);
-    let (code, why) = refused(single().http("127.0.0.1:0").require_token()).await;
-    assert!(code == Code::Config && why.contains("also needs a secret"), "{why}");
     assert_eq!(refused(Node::builder("").ephemeral()).await.0, Code::Config);
     let file = tempfile::NamedTempFile::new().unwrap();
     let (code, why) = refused(Node::builder("single").data_dir(file.path())).await;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use api::stream::Stream;
+use platform::local_users::{LocalUsers, PeerUser};
 use protocol::state::Network;
 use security::{HttpsServer, PortServer};
 use tokio::net::TcpStream;
@@ -15,6 +16,8 @@ use tokio::net::TcpStream;
 pub(super) struct PortAdmission {
     /// The networks of the clients. If there are none, all are allowed.
     pub(super) allowed: Vec<Network>,
+    /// Set if only the node's user and root may connect.
+    pub(super) local_users: Option<LocalUsers>,
     pub(super) tls: Option<PortServer>,
     /// The certificate of the node, if the port has none of its own.
     pub(super) node: Option<HttpsServer>,
@@ -30,6 +33,15 @@ impl PortAdmission {
     /// Returns the stream for the gateway, and the subject of the client's certificate. `None` if the client has
     /// disconnected without sending anything, as the probe of a load balancer does.
     pub(super) async fn open(&self, stream: TcpStream) -> io::Result<Option<(Box<dyn Stream>, Option<String>)>> {
+        match self.local_users.as_ref().map(|users| users.caller(&stream)) {
+            None | Some(PeerUser::Trusted) => {}
+            Some(PeerUser::Unknown) if stream.peek(&mut [0]).await? == 0 => return Ok(None),
+            Some(user) => {
+                let why =
+                    format!("it belongs to {user}; `--zookeeper-allow 127.0.0.1` admits every user of this machine");
+                return Err(io::Error::other(why));
+            }
+        }
         // If this fails, the connection still works, but is slower.
         let _ = stream.set_nodelay(true);
         let Some(tls) = &self.tls else { return Ok(Some((Box::new(stream), None))) };

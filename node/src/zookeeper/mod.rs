@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use actors::{Fatal, NodeRuntime};
 use api::diagnostic::{Code, Diagnostic};
+use platform::local_users::LocalUsers;
 use protocol::Profile;
 use protocol::state::Network;
 use protocol::state::bounds::MAX_TTL;
@@ -32,6 +33,7 @@ use self::door::PortAdmission;
 use self::server::ZooKeeperServer;
 use self::users::UserFile;
 use crate::cluster::node_access::NodeAccess;
+use crate::http::access::admission::Exempt;
 use crate::http::access::protection::{self, HostNames};
 
 /// Settings of the port for ZooKeeper clients. An address converts into default settings for that address.
@@ -87,8 +89,8 @@ impl ZooKeeperPort {
     /// not allowed are rejected.
     ///
     /// ZooKeeper's protocol has no tokens: a client may read and change every key that no ACL protects. This setting is
-    /// therefore required if other machines can reach the port, or if the node requires tokens, unless the port
-    /// requires a certificate or a login.
+    /// therefore required for clients on other machines or of other users, or if the node requires tokens, unless the
+    /// port requires a certificate or a login.
     ///
     /// ```
     /// let port = tenure::ZooKeeperPort::at("0.0.0.0:2181").allow("10.0.0.0/8").allow("127.0.0.1");
@@ -190,13 +192,15 @@ impl ZooKeeperPort {
         &self.address
     }
 
-    /// Checks the settings and binds the port. `needs_token` is true if the node's HTTP server would ask a client at
-    /// such an address for a token.
-    pub(crate) fn bind(self, address: SocketAddr, needs_token: bool) -> Result<Bound, Diagnostic> {
+    /// Checks the settings and binds the port. `exempt` are the clients that the node's HTTP server would admit at such
+    /// an address without a token. They are the only clients, unless the port has its own way to admit them.
+    pub(crate) fn bind(self, address: SocketAddr, exempt: Exempt) -> Result<Bound, Diagnostic> {
         let config = self.checked_config()?;
         let allowed: Vec<Network> =
             self.allowed.iter().map(|text| text.parse()).collect::<Result<_, _>>().map_err(config_error)?;
-        if needs_token && allowed.is_empty() && !self.authenticates_every_client() {
+        let has_own_rule = !allowed.is_empty() || self.authenticates_every_client();
+        let local_users = (exempt == Exempt::OwnUsers && !has_own_rule).then(LocalUsers::open);
+        if exempt == Exempt::Nobody && !has_own_rule {
             return Err(config_error(format!("every client that reaches {address} could read and change all keys"))
                 .cause("ZooKeeper's protocol has no tokens")
                 .hint(
@@ -222,7 +226,7 @@ impl ZooKeeperPort {
         let config = Config { address, max_connections: config.max_connections.min(files), ..config };
         Ok(Bound {
             listener,
-            door: PortAdmission { allowed, tls, node: None, takes_plain: self.takes_plain },
+            door: PortAdmission { allowed, local_users, tls, node: None, takes_plain: self.takes_plain },
             users,
             config,
         })

@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::local_users::PeerUser;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -25,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use super::handshakes::{HandshakeTurn, Handshakes};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{SharedLinkState, credentials, files, output, stored, stream};
+use super::{SharedLinkState, credentials, files, output, stored, stream, users};
 use crate::links::counts::Dropped;
 use crate::links::{LinkRole, Refusal};
 
@@ -106,6 +107,17 @@ async fn redirect(
     Ok(true)
 }
 
+/// Responds to the hello of a user who may not connect.
+async fn turn_away(shared: &SharedLinkState, stream: TcpStream, from: SocketAddr, user: PeerUser) -> io::Result<()> {
+    let (mut stream, refusal) = (HelloStream::Plain(stream), users::refusal(user));
+    let _: Hello = hello::read(&mut stream).await?;
+    // A caller that has given up and closed its socket has no known user either, and is not worth a warning.
+    if user != PeerUser::Unknown {
+        shared.log_refusal(from, refusal.to_string());
+    }
+    hello::write(&mut stream, &Answer { hello: shared.hello(), refusal: Some(refusal) }).await
+}
+
 /// Serves a new connection. Its first four bytes tell whether it carries a request for credentials, files or outputs,
 /// another protocol, or a hello. For a hello, returns the stream, our hello and the peer's hello if both sides want a
 /// link.
@@ -127,14 +139,20 @@ async fn exchange(
     }
 
     // Serve everything that is not a hello.
-    if peeked_len == first_bytes.len() {
+    let is_whole = peeked_len == first_bytes.len();
+    if is_whole && redirect(shared, &mut stream, from, first_bytes).await? {
+        return Ok(None);
+    }
+    if let Some(user) = shared.unwelcome_caller(&stream) {
+        return turn_away(shared, stream, from, user).await.map(|()| None);
+    }
+    if is_whole {
         let exchanges = &shared.exchanges;
         match first_bytes {
             credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
             files::MAGIC => return exchanges.files.accept(shared, stream).await.map(|()| None),
             output::MAGIC | output::VIEW_MAGIC => return exchanges.logs.accept(shared, stream).await.map(|()| None),
             stored::MAGIC => return exchanges.stored.accept(shared, stream).await.map(|()| None),
-            _ if redirect(shared, &mut stream, from, first_bytes).await? => return Ok(None),
             _ => {}
         }
     }

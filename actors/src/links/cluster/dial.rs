@@ -36,6 +36,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::local_users::PeerUser;
 use platform::partition;
 use protocol::NodeId;
 use protocol::backoff::Backoff;
@@ -46,7 +47,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{SharedLinkState, stream};
+use super::{SharedLinkState, stream, users};
 use crate::links::{Closed, LinkEvent, LinkFault, LinkRole, Refusal};
 
 /// The result of one attempt.
@@ -192,6 +193,15 @@ async fn dial(shared: &Arc<SharedLinkState>, addr: SocketAddr) -> DialOutcome {
         Ok(Err(_)) => return DialOutcome::Closed(LinkFault::Unanswered),
         Err(_) => return DialOutcome::Failed(LinkFault::Unanswered),
     };
+    match shared.unwelcome_listener(addr) {
+        // The process has stopped listening since the connection was made.
+        Some(PeerUser::Unknown) => return DialOutcome::Busy,
+        Some(user) => {
+            shared.report_refusal(addr, users::refusal(user));
+            return DialOutcome::INVALID;
+        }
+        None => {}
+    }
     let outcome = timeout_at(deadline, shake_hands(shared, addr, stream, started)).await;
     outcome.unwrap_or(DialOutcome::Failed(LinkFault::Handshake))
 }

@@ -41,7 +41,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::hello::{self, Answer, Hello};
 use super::hello_stream::HelloStream;
 use super::pool::Pool;
-use super::{FileQuestion, LogView, OutputQuestion, SharedLinkState, StoredQuestion, stream};
+use super::{FileQuestion, LogView, OutputQuestion, SharedLinkState, StoredQuestion, stream, users};
 use crate::links::{LinkRole, Refusal};
 
 /// The exchange of logs, outputs and files with other nodes.
@@ -222,6 +222,9 @@ pub(super) async fn connect(
     }
     let _handshake_permit = shared.exchanges.handshakes.acquire().await;
     let mut stream = partition::connect(addr).await?;
+    if let Some(user) = shared.unwelcome_listener(addr) {
+        return Err(refused(users::refusal(user)));
+    }
     stream::tune(&stream)?;
     stream.write_all(&magic).await?;
     let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;

@@ -17,7 +17,8 @@
 //!
 //! # Invariants
 //!
-//! * Unencrypted streams stay on loopback unless `insecure` is set. Then a warning is logged every minute.
+//! * Unencrypted streams stay on loopback, between processes of the node's user and root (see `users.rs`), unless
+//!   `insecure` is set. Then a warning is logged every minute.
 //! * If two running processes have the same identity, the one with a link stays (see `copies.rs`).
 //! * If two nodes dial each other at the same time, both keep the link that the greater NodeId dialled. A half-open
 //!   link, which only one side still has, is replaced by a new one.
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use platform::local_users::LocalUsers;
 use protocol::{ClusterId, NodeId};
 use ractor::{ActorCell, ActorRef};
 use security::{CertificateName, Keyring, Tls, Warnings, audit, unix_time};
@@ -87,6 +89,7 @@ mod stream;
 mod tests;
 #[cfg(test)]
 mod tls_tests;
+mod users;
 
 /// Settings of the links.
 #[derive(Clone, Debug)]
@@ -101,7 +104,7 @@ pub struct Config {
     pub secret: Option<String>,
     /// Encrypts all streams. See [`encryption`].
     pub tls: Option<Arc<Tls>>,
-    /// Allows unencrypted streams to leave the machine.
+    /// Allows unencrypted streams to other machines and other users.
     pub insecure: bool,
 }
 
@@ -147,6 +150,8 @@ struct SharedLinkState {
     cookie: String,
     tls: Option<Arc<Tls>>,
     insecure: bool,
+    /// Set if this process is a node that admits its peers by their users.
+    local_users: Option<LocalUsers>,
     /// The workers that have joined with a join token, and so may have links. Unset if this process has no such list.
     gate: OnceLock<JoinGate>,
     /// The requests for task logs, outputs and files, which use separate connections.
@@ -225,6 +230,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     // Start the gateway actor under its supervisor, and assemble the shared state.
     let cookie = cookie(&identity.cluster_name, secret.as_deref());
     let node = identity.node;
+    let local_users = (listener.is_some() && tls.is_none() && !insecure).then(LocalUsers::open);
     let (table, inbox) = LinkTable::new(identity);
     let fatal = Fatal::default();
     let supervisor = Supervisor::start("links", node, fatal.clone()).await;
@@ -237,6 +243,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         cookie,
         tls,
         insecure,
+        local_users,
         gate: OnceLock::new(),
         exchanges: Exchanges::default(),
         logged_refusals: Mutex::default(),

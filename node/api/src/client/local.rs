@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * A client with a token never takes the socket automatically, because the limits of its token would not hold there.
+//! * A client with a token never takes the socket automatically.
 //! * If the operator has asked for tokens on loopback, a client that names the address of the node needs one.
 
 use std::collections::BTreeMap;

@@ -151,4 +151,4 @@ const STALE: &str = "Reads from the local state of the node, even without a quor
     `X-Stale` and the field `stale`.";
 
 const TOKEN: &str =
-    "A token from `tenure token new`. Required beyond loopback, and with `tenure node --require-token`.";
+    "A token from `tenure token new`. On loopback, the node's user and root need none, unless the node requires it.";

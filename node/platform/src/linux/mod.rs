@@ -9,6 +9,7 @@ mod mark;
 mod oom;
 mod proc;
 mod process_memory;
+mod socket_table;
 mod sockets;
 mod spawn;
 mod timer;
@@ -42,7 +43,8 @@ use tokio::net::TcpStream;
 
 use super::portable::Portable;
 use super::{
-    FileStat, Launch, Listener, Process, ProcessMark, ProcessSample, SignalReader, SleepAwareTimer, SocketPeer, System,
+    FileStat, Launch, Listener, Process, ProcessMark, ProcessSample, SignalReader, SleepAwareTimer, SocketPeer,
+    SocketTable, System,
 };
 
 /// The system with all calls of Linux.
@@ -124,6 +126,10 @@ impl System for Linux {
     fn peer(&self, stream: &UnixStream) -> io::Result<SocketPeer> {
         let credentials = getsockopt(stream, sockopt::PeerCredentials)?;
         Ok(SocketPeer { user: credentials.uid(), id: Pid::from_raw(credentials.pid()) })
+    }
+
+    fn socket_table(&self) -> io::Result<Box<dyn SocketTable>> {
+        Ok(Box::new(socket_table::SockDiag::open()?))
     }
 
     fn listeners(&self, port: u16) -> Vec<Listener> {

@@ -14,7 +14,7 @@
 //!
 //! | user | files |
 //! |---|---|
-//! | the node itself: disk, sockets, timers | 36 |
+//! | the node itself: disk, sockets, timers | 38 |
 //! | each other node | 1, or 4 on the same machine |
 //! | each client process on the same machine | 3 |
 //! | each running command | 5 |

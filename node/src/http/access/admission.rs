@@ -22,12 +22,14 @@
 //!   through its limited client.
 //! * A request and its response end when their token is revoked or expires: see `revocation`.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
+use platform::local_users::PeerUser;
 use protocol::access::{self, Access, NodeRequest, judge_effects};
 use protocol::state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
 use protocol::{SessionId, TaskId};
@@ -44,14 +46,50 @@ use crate::http::monitoring::page;
 use crate::http::server::entrance::NextLayer;
 use crate::http::server::stale;
 
-/// The clients that a server admits.
+/// The clients that a listener admits. A client that presents a token always gets the permissions of that token.
 #[derive(Clone)]
-pub(crate) enum ClientAdmission {
-    /// Every client may do everything.
-    Open,
-    /// Each request needs a token, or a proof that the client has the secret. Endpoints that are declared as public, or
-    /// as a part of the web UI, need none.
-    Tokens(Arc<KnownTokens>),
+pub(crate) struct ClientAdmission {
+    pub(crate) tokens: Arc<KnownTokens>,
+    pub(crate) exempt: Exempt,
+}
+
+/// The clients that may do everything without a token. All others need a token, or a proof that they have the secret,
+/// except at the endpoints that are declared as public or as a part of the web UI.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exempt {
+    Everyone,
+    /// The user of the node, and root.
+    OwnUsers,
+    Nobody,
+}
+
+impl Exempt {
+    /// Returns the rule for a port at this address, given the settings `require_token` and `insecure`.
+    pub(crate) fn at(address: IpAddr, needs_token: bool, is_insecure: bool) -> Self {
+        match (needs_token, is_insecure) {
+            (false, true) => Self::Everyone,
+            (false, false) if address.is_loopback() => Self::OwnUsers,
+            _ => Self::Nobody,
+        }
+    }
+
+    /// Returns true if the client of the current request needs no token.
+    fn includes_client(self) -> bool {
+        match self {
+            Self::Everyone => true,
+            Self::OwnUsers => newcomers::user() == PeerUser::Trusted,
+            Self::Nobody => false,
+        }
+    }
+
+    /// Returns the refusal of the current request, which has no token.
+    fn refusal(self) -> Diagnostic {
+        let refusal = unauthorized("the request has no token");
+        if self != Self::OwnUsers {
+            return refusal;
+        }
+        refusal.cause(format!("only the node's user and root need none, and the client is {}", newcomers::user()))
+    }
 }
 
 tokio::task_local! {
@@ -75,19 +113,17 @@ pub(crate) async fn admit(
     request: Box<Request>,
     next: impl NextLayer,
 ) -> Response {
-    let permission = match admission {
-        ClientAdmission::Open => Permission::All,
-        ClientAdmission::Tokens(_) if is_public(&request) => {
-            return newcomers::closing(next.run(request).await);
-        }
-        ClientAdmission::Tokens(tokens) => {
-            let purpose = purpose(&request);
-            match Box::pin(permission(tokens, state, request.headers(), purpose)).await {
-                Ok(permission) => permission,
-                Err(refusal) => {
-                    record_refusal(&refusal);
-                    return newcomers::closing(refusal.into_response());
-                }
+    let sent = bearer(request.headers());
+    let permission = if sent.is_none() && admission.exempt.includes_client() {
+        Permission::All
+    } else if is_public(&request) {
+        return newcomers::closing(next.run(request).await);
+    } else {
+        match Box::pin(permission(admission, state, sent, purpose(&request))).await {
+            Ok(permission) => permission,
+            Err(refusal) => {
+                record_refusal(&refusal);
+                return newcomers::closing(refusal.into_response());
             }
         }
     };
@@ -119,14 +155,14 @@ fn purpose(request: &Request) -> RequestPurpose {
     }
 }
 
-/// Returns the permission of a request with these headers.
+/// Returns the permission of a request with this token.
 async fn permission(
-    tokens: &Arc<KnownTokens>,
+    ClientAdmission { tokens, exempt }: &ClientAdmission,
     state: &HttpState,
-    headers: &HeaderMap,
+    sent: Option<&str>,
     purpose: RequestPurpose,
 ) -> Result<Permission, Diagnostic> {
-    let sent = bearer(headers).ok_or_else(|| unauthorized("the request has no token"))?;
+    let sent = sent.ok_or_else(|| exempt.refusal())?;
     if tokens.is_proof_of_secret(sent) {
         return Ok(Permission::All);
     }
@@ -236,12 +272,12 @@ pub(crate) fn covers(name: &str) -> bool {
     own().is_ok_and(|access| access.covers(name))
 }
 
-/// Returns the token of the current request, if it needs one.
+/// Returns the token of the current request, if it has one.
 pub(crate) fn token() -> Option<TokenHash> {
     holder().map(|holder| holder.hash)
 }
 
-/// Returns the name of the token of the current request, if it needs one.
+/// Returns the name of the token of the current request, if it has one.
 pub(crate) fn client_name() -> Option<String> {
     holder().map(|holder| holder.name.clone())
 }

@@ -1,7 +1,7 @@
 //! Protection against requests from other web sites.
 //!
-//! A node that requires no token trusts every request that reaches its loopback port. But any web page can make the
-//! user's browser send such a request. That page cannot forge the headers `Host` and `Origin`, so a name in either of
+//! On loopback, a node trusts the requests of its own user without a token. But any web page can make that user's
+//! browser send such a request. That page cannot forge the headers `Host` and `Origin`, so a name in either of
 //! them that is not a loopback name is refused. The check of `Host` also stops DNS rebinding, in which an attacker's
 //! own host name resolves to this machine.
 //!
@@ -25,7 +25,7 @@ use crate::http::server::auditing;
 use crate::http::server::entrance::NextLayer;
 
 /// Passes a request on, or refuses it. The host and the origin are checked only if `is_guarded`, which is the case for
-/// a server that needs no token and is not `insecure`.
+/// a server that trusts its own user.
 pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl NextLayer) -> Response {
     // A request has at most one `Host`, and in HTTP/1.1 exactly one (RFC 9112, section 3.2).
     let hosts = request.headers().get_all(header::HOST).iter().count();

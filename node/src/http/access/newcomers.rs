@@ -20,6 +20,7 @@ use std::time::Duration;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use parking_lot::Mutex;
+use platform::local_users::PeerUser;
 use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {
@@ -34,6 +35,7 @@ pub(crate) struct Newcomers(Arc<Mutex<HashMap<IpAddr, usize>>>);
 /// A connection to a client. It begins as a newcomer.
 pub(crate) struct ClientConnection {
     from: SocketAddr,
+    user: PeerUser,
     /// Cancelled when the head of the first request has arrived.
     first_request_arrived: CancellationToken,
     /// The permit that counts this connection as a newcomer, until the client shows a valid token.
@@ -48,7 +50,7 @@ struct NewcomerPermit {
 
 impl Newcomers {
     /// Adds a newcomer. Also returns the number of newcomers from its address, including this one.
-    pub(crate) fn add(&self, from: SocketAddr) -> (ClientConnection, usize) {
+    pub(crate) fn add(&self, from: SocketAddr, user: PeerUser) -> (ClientConnection, usize) {
         let network = network(from.ip());
         let count = {
             let mut counts = self.0.lock();
@@ -57,7 +59,7 @@ impl Newcomers {
             *count
         };
         let permit = Mutex::new(Some(NewcomerPermit { newcomers: self.clone(), network }));
-        (ClientConnection { from, first_request_arrived: CancellationToken::new(), permit }, count)
+        (ClientConnection { from, user, first_request_arrived: CancellationToken::new(), permit }, count)
     }
 }
 
@@ -103,6 +105,11 @@ pub(crate) fn address() -> Option<SocketAddr> {
     CURRENT.try_with(|connection| connection.from).ok()
 }
 
+/// Returns the user of this machine that has sent the current request.
+pub(crate) fn user() -> PeerUser {
+    CURRENT.try_with(|connection| connection.user).unwrap_or(PeerUser::Unknown)
+}
+
 /// Lets the server close the connection after this response, if it is the connection of a newcomer.
 pub(crate) fn closing(mut response: Response) -> Response {
     if CURRENT.try_with(|connection| connection.permit.lock().is_some()).unwrap_or(false) {
@@ -129,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_is_a_newcomer_until_its_client_shows_a_valid_token() {
         let newcomers = Newcomers::default();
-        let add = |from: &str| newcomers.add(from.parse().unwrap());
+        let add = |from: &str| newcomers.add(from.parse().unwrap(), PeerUser::Unknown);
         let (first, _) = add("[2001:db8::1]:1000");
         let (second, count) = add("[2001:db8::2]:1000");
         assert_eq!(count, 2, "both are in one network");
@@ -149,7 +156,7 @@ mod tests {
     #[tokio::test]
     async fn a_silent_connection_ends() {
         let newcomers = Newcomers::default();
-        let (silent, _) = newcomers.add("192.0.2.1:1000".parse().unwrap());
+        let (silent, _) = newcomers.add("192.0.2.1:1000".parse().unwrap(), PeerUser::Unknown);
         silent.serve(Duration::from_millis(1), std::future::pending()).await;
         assert!(newcomers.0.lock().is_empty());
     }

@@ -2,15 +2,15 @@
 //!
 //! | address | protection |
 //! |---|---|
-//! | loopback | plain HTTP for every process of this machine, but not for web pages: see `guard` |
+//! | loopback | plain HTTP, and a token for everyone but the node's user and root |
 //! | others | HTTPS, and a token for each request |
-//! | others, `insecure` | plain HTTP for everyone |
+//! | any, `insecure` | plain HTTP for everyone |
 //!
 //! The settings can add HTTPS and tokens, but not take them away. A node with either also has a Unix socket, for
 //! the commands that it runs and for its administrator: see `socket`.
 //!
 //! The *check of the host* serves only requests whose `Host` is a loopback name or address. Without it, a foreign web
-//! page in a browser on this machine could use a server that needs no token.
+//! page in the browser of the node's user could use the server: see `guard`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -24,7 +24,7 @@ use api::{address, parse};
 use nix::ifaddrs::getifaddrs;
 use security::{HttpsServer, Keyring};
 
-use super::admission::{ClientAdmission, KnownTokens};
+use super::admission::{ClientAdmission, Exempt, KnownTokens};
 use crate::cluster::node_access::{NodeAccess, NodeIdentity};
 use crate::http::HttpState;
 
@@ -40,7 +40,7 @@ pub(crate) struct HttpSettings {
     pub(crate) hosts: HostNames,
     /// True if the server uses HTTPS on loopback, too.
     pub(crate) is_https: bool,
-    /// True if clients need a token on loopback, too.
+    /// True if the user of the node and root need a token, too.
     pub(crate) needs_token: bool,
     /// True if the server is open to everyone who reaches it.
     pub(crate) is_insecure: bool,
@@ -59,8 +59,6 @@ pub(crate) struct HostNames {
 pub(crate) struct Protection {
     pub(crate) https: Option<Arc<HttpsServer>>,
     pub(crate) admission: ClientAdmission,
-    /// True if only requests for a loopback host are served.
-    pub(crate) is_guarded: bool,
 }
 
 impl HttpSettings {
@@ -76,7 +74,7 @@ impl HttpSettings {
         self.is_https || !(is_loopback || self.is_insecure)
     }
 
-    /// Returns true if a client without credentials cannot use the port.
+    /// Returns true if even the user of the node needs credentials for the port.
     pub(crate) fn is_protected(&self) -> bool {
         self.needs_token || self.is_encrypted()
     }
@@ -102,7 +100,6 @@ impl HttpSettings {
         node: &Arc<dyn NodeAccess>,
         keyring: Option<Arc<Keyring>>,
     ) -> Result<Protection, Diagnostic> {
-        let allows_anonymous = listen.is_loopback() || self.is_insecure;
         let https = match &keyring {
             _ if !self.is_encrypted() => None,
             Some(keyring) => {
@@ -111,14 +108,11 @@ impl HttpSettings {
             }
             None => return Err(no_certificate()),
         };
-        let needs_token = !allows_anonymous || self.needs_token;
-        let admission = if needs_token {
-            ClientAdmission::Tokens(Arc::new(KnownTokens::new(node.clone(), keyring)))
-        } else {
-            ClientAdmission::Open
-        };
-        // A server that needs a token needs no check of the host, because a foreign web page has no token.
-        Ok(Protection { https, admission, is_guarded: !needs_token && !self.is_insecure })
+        let exempt = Exempt::at(listen, self.needs_token, self.is_insecure);
+        Ok(Protection {
+            https,
+            admission: ClientAdmission { tokens: Arc::new(KnownTokens::new(node.clone(), keyring)), exempt },
+        })
     }
 }
 

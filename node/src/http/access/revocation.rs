@@ -9,21 +9,18 @@
 //! * A handler that waits is dropped when the node learns that its token has ended. The response is 401.
 //! * The response to a read that has waited, and each part of a stream, is sent only after a look-up of the token that
 //!   began when the data was ready. So a client gets nothing that happened after the revocation.
-//! * A stream of events ends with the event `problem`. Any other stream breaks its connection, so that the client does
-//!   not mistake it for a complete one.
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
 use axum::body::{Body, BodyDataStream, Bytes, HttpBody as _};
-use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures_util::{StreamExt as _, stream};
 use sdk::error::Error;
 
 use super::holder::{TokenHolder, unauthorized};
+use crate::http::server::streams;
 
 /// Returns the response of a handler, or an error if the token has ended.
 pub(crate) async fn while_valid(
@@ -54,7 +51,7 @@ pub(crate) async fn while_valid(
 
 /// Returns a response whose stream ends with the token.
 fn ending_with_token(holder: Arc<TokenHolder>, response: Response) -> Response {
-    let has_events = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
+    let has_events = streams::has_events(&response);
     response.map(|body| {
         let sending = RevocableStream { holder, parts: body.into_data_stream(), has_events };
         Body::from_stream(stream::unfold(Some(sending), |sending| async move { sending?.step().await }))
@@ -82,8 +79,7 @@ impl RevocableStream {
         };
         Some(match part.map_err(problem) {
             Ok(part) => (part, Some(self)),
-            Err(why) if self.has_events => (Ok(format!("event: problem\ndata: {}\n\n", why.to_problem()).into()), None),
-            Err(why) => (Err(axum::Error::new(io::Error::other(why.message))), None),
+            Err(why) => (streams::last_part(why, self.has_events), None),
         })
     }
 }

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Holder, Right, RightChanges, RightQuery, Schema};
+use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
@@ -46,6 +47,7 @@ use tokio::sync::{oneshot, watch};
 use super::rights::right_answer;
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::server::budget::{AlreadyCharged, Budget};
 use crate::http::server::routes::HandlerResult;
 use crate::http::server::stale;
 use crate::http::server::streams::{KEEP_ALIVE, UNBUFFERED, until_outage};
@@ -64,7 +66,7 @@ pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, fo
     // `Sse` of axum would copy every event for every stream.
     let body = Body::from_stream(events.take_until(state.stopping.clone().cancelled_owned()));
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
-    Ok((headers, UNBUFFERED, body).into_response())
+    Ok((headers, UNBUFFERED, Extension(AlreadyCharged), body).into_response())
 }
 
 /// The form of the events after the first one.
@@ -90,8 +92,11 @@ impl EventFormat {
 }
 
 /// The readers of a node. Cheap to clone.
-#[derive(Clone, Default)]
-pub(crate) struct Readers(Arc<Mutex<HashMap<WatchedPrimitive, WeakUnboundedSender<NewStream>>>>);
+#[derive(Clone)]
+pub(crate) struct Readers {
+    running: Arc<Mutex<HashMap<WatchedPrimitive, WeakUnboundedSender<NewStream>>>>,
+    budget: Budget,
+}
 
 /// A watched primitive, with the settings of its queries. Only streams with equal settings share a reader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -107,6 +112,10 @@ struct WatchedPrimitive {
 type NewStream = oneshot::Sender<watch::Receiver<LatestEvents>>;
 
 impl Readers {
+    pub(crate) fn new(budget: Budget) -> Self {
+        Self { running: Arc::default(), budget }
+    }
+
     /// Returns the events of a new stream. `is_stale` tells if the client reads without a quorum.
     pub(crate) fn follow(
         &self,
@@ -135,14 +144,14 @@ impl Readers {
 
     /// Returns the reader of a primitive. Starts it if there is none.
     fn reader(&self, watched: WatchedPrimitive, client: Client) -> UnboundedSender<NewStream> {
-        let mut readers = self.0.lock();
+        let mut readers = self.running.lock();
         if let Some(reader) = readers.get(&watched).and_then(WeakUnboundedSender::upgrade) {
             return reader;
         }
         readers.retain(|_, reader| reader.strong_count() > 0);
         // Each stream sends one message, and the number of streams is limited.
         let (reader, new_streams) = unbounded_channel();
-        tokio::spawn(PrimitiveReader::new(client, watched.right.clone()).run(new_streams));
+        tokio::spawn(PrimitiveReader::new(client, watched.right.clone(), self.budget.clone()).run(new_streams));
         readers.insert(watched, reader.downgrade());
         reader
     }
@@ -199,6 +208,7 @@ impl LatestEvents {
 struct PrimitiveReader {
     client: Client,
     right: RightId,
+    budget: Budget,
     published: watch::Sender<LatestEvents>,
     /// The last state that was published. `None` until it is read.
     known: Option<Right>,
@@ -209,9 +219,9 @@ struct PrimitiveReader {
 }
 
 impl PrimitiveReader {
-    fn new(client: Client, right: RightId) -> Self {
+    fn new(client: Client, right: RightId, budget: Budget) -> Self {
         let published = watch::Sender::new(LatestEvents::default());
-        Self { client, right, published, known: None, change: future::pending().boxed(), last_event_bytes: 0 }
+        Self { client, right, budget, published, known: None, change: future::pending().boxed(), last_event_bytes: 0 }
     }
 
     /// Serves all streams until the last one has ended.
@@ -219,18 +229,20 @@ impl PrimitiveReader {
         let mut waiting = Vec::new();
         loop {
             tokio::select! {
-                change = &mut self.change => match change {
-                    Ok(view) => self.publish(view),
-                    Err(why) => self.end_streams(&why),
-                },
+                change = &mut self.change => {
+                    if let Err(why) = change.and_then(|view| self.publish(view)) {
+                        self.end_streams(&why);
+                    }
+                }
                 count = new_streams.recv_many(&mut waiting, usize::MAX) => {
                     if count == 0 {
                         return;
                     }
                     // This query begins after the requests of the waiting streams, so none of them gets an older state.
                     // `page` reads the primitive with its holders after a fencing token, so zero is the first page.
-                    let published = match one_page(page(&self.client, &self.right, Fence(0)).await) {
-                        Ok(view) => self.subscribe_from(view),
+                    let view = one_page(page(&self.client, &self.right, Fence(0)).await);
+                    let published = match view.and_then(|view| self.subscribe_from(view)) {
+                        Ok(published) => published,
                         Err(why) => {
                             // Streams that came during the failed query get its problem, too. Otherwise they could wait
                             // for twice their time limit.
@@ -249,30 +261,34 @@ impl PrimitiveReader {
     }
 
     /// Returns the states for new streams, beginning with `view`, which was read for them.
-    fn subscribe_from(&mut self, view: RightView) -> watch::Receiver<LatestEvents> {
+    fn subscribe_from(&mut self, view: RightView) -> Result<watch::Receiver<LatestEvents>, Diagnostic> {
         // If the primitive has not changed, the pending query continues. Its response has a greater revision, so it is
         // newer than `view`. Revision zero is an exception, because a primitive has it whenever it is not in use. The
         // pending response could then be older than `view`, so a new query replaces the pending one.
         let is_known = self.known.as_ref().is_some_and(|known| known.revision == view.revision.0);
         if !is_known {
-            self.publish(view);
+            self.publish(view)?;
         } else if view.revision == Revision(0) {
             self.await_change(view.revision);
         }
-        self.published.subscribe()
+        Ok(self.published.subscribe())
     }
 
     /// Publishes a new state to all streams, and begins to wait for the next one.
-    fn publish(&mut self, view: RightView) {
-        self.await_change(view.revision);
+    fn publish(&mut self, view: RightView) -> Result<(), Diagnostic> {
+        let revision = view.revision;
         let right = right_answer(&self.right, view);
         let id = Some(right.revision);
-        let whole = event("right", id, &right);
-        let since = |known: &Right| (known.revision, event("changed", id, &changes(known, &right)));
-        let changes = self.known.as_ref().map(since);
+        let whole = self.budget.charge(event("right", id, &right))?;
+        let since = |known: &Right| {
+            self.budget.charge(event("changed", id, &changes(known, &right))).map(|event| (known.revision, event))
+        };
+        let changes = self.known.as_ref().map(since).transpose()?;
+        self.await_change(revision);
         self.last_event_bytes = whole.len() * self.published.receiver_count();
         self.published.send_replace(LatestEvents { revision: right.revision, whole, changes });
         self.known = Some(right);
+        Ok(())
     }
 
     fn await_change(&mut self, after: Revision) {
@@ -283,7 +299,7 @@ impl PrimitiveReader {
     /// Ends all streams with a problem. The next stream begins with a new query.
     fn end_streams(&mut self, why: &Diagnostic) {
         self.published.send_replace(LatestEvents::problem(why));
-        *self = Self::new(self.client.clone(), self.right.clone());
+        *self = Self::new(self.client.clone(), self.right.clone(), self.budget.clone());
     }
 
     /// Waits until the last event had time to be sent. The next event then contains all changes of that time. There is

@@ -1,5 +1,5 @@
-//! Reads and parses request bodies, and the header `Idempotency-Key`. An incomplete body is refused with the reason.
-//! JSON is accepted in every text encoding that editors write, such as UTF-16.
+//! Parses request bodies, and the header `Idempotency-Key`. JSON is accepted in every text encoding that editors write,
+//! such as UTF-16.
 //!
 //! JSON takes many times its size when it is built in memory. So a route whose request has a list or a map calls
 //! [`counted`] before it parses the body. That function compares the number of entries with the limits that the module
@@ -10,36 +10,14 @@ mod long_texts;
 mod shape;
 pub(crate) mod shapes;
 
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::Diagnostic;
 use api::endpoint::{UnparsedBody, unescaped_path};
-use api::keys::tree;
 use api::parse;
-use api::types::BODY_MAX;
-use axum::body::Bytes;
 use axum::http::{HeaderMap, HeaderName};
-use futures_util::StreamExt as _;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::completion::{Completion, first_effects};
 use self::shape::Shape;
-
-/// Returns the whole body. The error for a body that is too large differs from the one for an incomplete body, for
-/// example after a malformed chunk.
-pub(super) async fn whole(path: &str, body: axum::body::Body) -> Result<Bytes, Diagnostic> {
-    let limit = if path == tree::IMPORT.route.path { IMPORT_MAX } else { BODY_MAX };
-    let mut stream = body.into_data_stream();
-    let (mut parts, mut length) = (Vec::<Bytes>::new(), 0);
-    while let Some(part) = stream.next().await {
-        let part = part.map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read the body: {error}")))?;
-        length += part.len();
-        if length > limit {
-            return Err(Diagnostic::new(Code::TooLarge, format!("the body is larger than {limit} bytes"))
-                .hint("send smaller batches; store large payloads elsewhere and pass a reference"));
-        }
-        parts.push(part);
-    }
-    Ok(if parts.len() == 1 { parts.swap_remove(0) } else { Bytes::from(parts.concat::<u8>()) })
-}
 
 /// Returns the body unchanged, unless one of its lists or maps has more entries than `shape` allows.
 pub(crate) fn counted<T>(body: UnparsedBody<T>, shape: &'static Shape) -> Result<UnparsedBody<T>, Diagnostic> {
@@ -79,9 +57,6 @@ fn header_text(value: &[u8]) -> String {
         _ => text.to_owned(),
     }
 }
-
-/// The greatest size of a request that imports a tree of keys, in bytes. It is enough for the largest znode in base64.
-const IMPORT_MAX: usize = protocol::wire::MAX_TREE_VALUE / 2 * 3;
 
 #[cfg(test)]
 mod tests {

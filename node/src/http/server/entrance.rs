@@ -13,9 +13,9 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 
 use super::router::HttpRouter;
-use super::{panics, stale, streams, time_limit};
+use super::{budget, panics, stale, streams, time_limit};
 use crate::http::HttpState;
-use crate::http::access::admission::{self, ClientAdmission};
+use crate::http::access::admission::{self, ClientAdmission, Exempt};
 use crate::http::access::{guard, origins};
 
 /// The settings of the steps for one listener.
@@ -23,15 +23,15 @@ pub(crate) struct Entrance {
     pub(crate) router: HttpRouter,
     pub(crate) state: HttpState,
     pub(crate) admission: ClientAdmission,
-    /// True if only requests whose header `Host` names a loopback host are served.
-    pub(crate) is_guarded: bool,
 }
 
 impl Entrance {
     /// Handles a request. The steps are listed from the innermost to the outermost, so a request passes them from the
     /// last line to the first.
     pub(crate) async fn pass(self: Arc<Self>, request: Box<Request>) -> Response {
-        let Self { router, state, admission, is_guarded } = &*self;
+        let Self { router, state, admission } = &*self;
+        // Other listeners need no check of the host: a foreign web page has no token, or everyone is welcome anyway.
+        let is_guarded = admission.exempt == Exempt::OwnUsers;
         let next = |request| router.answer(state, request);
         // Handles `?stale`, and refuses writes at a read-only node.
         let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
@@ -39,10 +39,11 @@ impl Entrance {
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
         // Checks the client's token.
         let next = |request| admission::admit(state, admission, request, next);
+        let next = |request| budget::charge_response(&state.budget, request, next);
         // Handles CORS for the web UI of other nodes.
-        let next = |request| origins::share(state, *is_guarded, request, next);
+        let next = |request| origins::share(state, is_guarded, request, next);
         // Refuses requests that a browser sends for another web site.
-        let next = |request| guard::check(*is_guarded, request, next);
+        let next = |request| guard::check(is_guarded, request, next);
         // Turns a panic into an error response.
         let next = |request| panics::answer(request, next);
         let next = |request| forbid_caching(request, next);

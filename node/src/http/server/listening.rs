@@ -46,6 +46,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::errno::Errno;
+use platform::local_users::LocalUsers;
 use sdk::os::open_files;
 use security::HttpsServer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -55,9 +56,10 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
-use super::flush_watch::FlushWatch;
+use super::budget::Budget;
 use super::handshakes::TlsHandshakes;
 use super::streams::{STREAMS_MAX, reconnecting};
+use super::write_watch::WriteWatch;
 use crate::http::access::newcomers;
 use crate::http::access::newcomers::{ClientConnection, FIRST_MAX, Newcomers};
 
@@ -105,6 +107,7 @@ pub(crate) async fn serve(
     https: Option<Arc<HttpsServer>>,
     app: App,
     limits: ConnectionLimits,
+    budget: Budget,
     stop: CancellationToken,
 ) {
     let listener = match TcpListener::from_std(listener) {
@@ -116,10 +119,10 @@ pub(crate) async fn serve(
         (Arc::new(Semaphore::new(limits.connections)), Arc::new(Semaphore::new(limits.reserve)));
     // Without encryption, all clients are on this machine, or the operator trusts the network.
     let newcomers_max = if https.is_some() { (limits.connections / 4).max(1) } else { usize::MAX };
-    let newcomers = Newcomers::default();
+    let (newcomers, users) = (Newcomers::default(), LocalUsers::open());
     let mut warnings = ThrottledWarning::default();
     let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, limits.connections)));
-    let mut open_connections = OpenConnections { connections: JoinSet::new(), handshakes, stop: stop.clone() };
+    let mut open_connections = OpenConnections { connections: JoinSet::new(), handshakes, budget, stop: stop.clone() };
 
     loop {
         tokio::select! {
@@ -129,7 +132,7 @@ pub(crate) async fn serve(
                 Ok((stream, from)) => {
                     // A newcomer is a connection that has sent no valid token yet. If its address has too many, or if
                     // all unrestricted connections are in use, it falls through to the reserve.
-                    let (connection, newcomer_count) = newcomers.add(from);
+                    let (connection, newcomer_count) = newcomers.add(from, users.caller(&stream));
                     if newcomer_count > newcomers_max {
                         let ip = from.ip();
                         warnings.log(&format!("{newcomer_count} HTTPS connections from {ip} have sent no valid token"));
@@ -173,7 +176,8 @@ pub(crate) async fn serve(
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
             let (Ok(stream), Ok(capacity)) = (stream, unrestricted_capacity.clone().try_acquire_owned()) else { break };
             let permit = ConnectionPermit { _capacity: capacity, head: limits.head, is_short: false };
-            open_connections.add(stream, newcomers.add(from).0, &app, permit);
+            let (connection, _) = newcomers.add(from, users.caller(&stream));
+            open_connections.add(stream, connection, &app, permit);
         }
     }
     finish(open_connections.connections).await;
@@ -183,20 +187,21 @@ pub(crate) async fn serve(
 struct OpenConnections {
     connections: JoinSet<()>,
     handshakes: Option<Arc<TlsHandshakes>>,
+    budget: Budget,
     stop: CancellationToken,
 }
 
 impl OpenConnections {
     fn add(&mut self, stream: TcpStream, connection: ClientConnection, app: &App, permit: ConnectionPermit) {
-        let (app, stop, head) = (app.clone(), self.stop.clone(), permit.head);
+        let (app, budget, stop, head) = (app.clone(), self.budget.clone(), self.stop.clone(), permit.head);
         match &self.handshakes {
-            None => self.connections.spawn(connection.serve(head, serve_stream(stream, app, permit, stop))),
+            None => self.connections.spawn(connection.serve(head, serve_stream(stream, app, permit, budget, stop))),
             Some(handshakes) => {
                 let handshakes = handshakes.clone();
                 self.connections.spawn(async move {
                     match handshakes.accept(stream).await {
                         Ok(stream) => {
-                            connection.serve(head.min(FIRST_MAX), serve_stream(stream, app, permit, stop)).await
+                            connection.serve(head.min(FIRST_MAX), serve_stream(stream, app, permit, budget, stop)).await
                         }
                         Err(error) => tracing::trace!(%error, "a TLS handshake has failed"),
                     }
@@ -228,19 +233,28 @@ impl ConnectionPermit {
 }
 
 /// Serves one connection until it is closed.
-pub(crate) async fn serve_stream<S>(stream: S, app: App, permit: ConnectionPermit, stop: CancellationToken)
-where
+pub(crate) async fn serve_stream<S>(
+    stream: S,
+    app: App,
+    permit: ConnectionPermit,
+    budget: Budget,
+    stop: CancellationToken,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(permit.head).keep_alive(!permit.is_short);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(permit.head)
+        .keep_alive(!permit.is_short)
+        .max_buf_size(BUFFER_MAX);
     let stopping = stop.clone();
     let service = service_fn(move |request: Request<_>| {
         newcomers::on_request();
         let (answer, stop) = (app.answer(request.map(Body::new)), stopping.clone());
         Box::pin(async move { Ok::<_, !>(close_if_stopping(answer.await, &stop)) })
     });
-    let (stream, is_flushed) = FlushWatch::new(stream);
+    let (stream, is_flushed) = WriteWatch::new(stream, budget);
     let mut connection = builder.serve_connection(TokioIo::new(stream), service);
     // `None` means that the node is stopping, and the connection is still open after the wait for a last request.
     let ended = tokio::select! {
@@ -329,6 +343,10 @@ impl ThrottledWarning {
 /// Maximum number of connections, even if more files may be open. Each takes 15 to 35 KiB of memory.
 const CONNECTIONS_MAX: usize = 16_384;
 
+/// The size to which the buffers of a connection may grow, in bytes. It also limits the head of a request. A connection
+/// keeps its buffer after a large upload, outside the budget.
+const BUFFER_MAX: usize = 128 << 10;
+
 /// Maximum size of the reserve. A small one is enough, because its requests are short.
 const RESERVE_MAX: usize = 512;
 
@@ -392,7 +410,7 @@ mod tests {
                 Body::from_stream(parts)
             }),
         );
-        tokio::spawn(serve(listener, None, app.into(), bounds, stop.clone()));
+        tokio::spawn(serve(listener, None, app.into(), bounds, Budget::default(), stop.clone()));
         (address, stop.drop_guard())
     }
 
@@ -441,7 +459,7 @@ mod tests {
         let (permit, stop) =
             (ConnectionPermit::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap()), CancellationToken::new());
         stop.cancel();
-        let mut serving = Box::pin(serve_stream(server, app.into(), permit, stop));
+        let mut serving = Box::pin(serve_stream(server, app.into(), permit, Budget::default(), stop));
         // The first poll fills the pipe and starts the wait for a last request. The second finds that wait expired.
         assert!(serving.as_mut().now_or_never().is_none());
         tokio::time::sleep(2 * LAST_REQUEST_WAIT).await;

@@ -3,10 +3,10 @@
 pub(crate) mod app;
 pub(crate) mod auditing;
 pub(crate) mod body;
+pub(crate) mod budget;
 mod cluster_id;
 pub(crate) mod entrance;
 pub(crate) mod explain;
-mod flush_watch;
 pub(crate) mod handshakes;
 pub(crate) mod input;
 pub(crate) mod listening;
@@ -20,3 +20,5 @@ pub(crate) mod socket;
 pub(crate) mod stale;
 pub(crate) mod streams;
 mod time_limit;
+mod upload;
+mod write_watch;

@@ -18,7 +18,8 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::future::BoxFuture;
 use protocol::state::RightKind;
 
-use super::{auditing, body};
+use super::auditing;
+use super::upload::Upload;
 use crate::http::HttpState;
 
 /// The targets of each path.
@@ -79,7 +80,8 @@ impl HttpRouter {
         if !(method.is_safe() && path.starts_with("/v1/kv")) {
             state.check_cluster_id(&headers).await?;
         }
-        let body = if target.has_body { body::whole(path, body).await } else { Ok(Bytes::new()) };
+        let mut upload = Upload::new(&state.budget, path);
+        let body = if target.has_body { upload.receive(body).await } else { Ok(Bytes::new()) };
         let names = found.params.iter().map(|(_, name)| unescaped_text(name)).collect();
         let answer =
             (target.handler)(RoutedRequest { state: state.clone(), headers, kind: target.kind, names, query, body })?;

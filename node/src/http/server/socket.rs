@@ -1,7 +1,7 @@
-//! The Unix socket of a node's HTTP server. It admits the user of the node and root, and both may do everything.
+//! The Unix socket of a node's HTTP server. It admits the user of the node and root, and neither needs a token.
 //!
-//! A node has one if the operator names its path, or if its port needs HTTPS or tokens. Both users can read the secret
-//! of such a node, so the socket gives them no new power.
+//! A node has one if the operator names its path, or if its port needs HTTPS or tokens. Both users can read the files
+//! of the node, so the socket gives them no new power.
 //!
 //! If the port needs HTTPS or tokens, the node also serves a *signpost*: a second socket, named after the port, that
 //! tells commands on this machine the path of the first one.
@@ -21,13 +21,14 @@ use std::{fs, io};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::signpost::{Directions, Signpost};
-use sdk::os::process_watch;
+use platform::local_users;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
+use super::budget::Budget;
 use super::listening::{ConnectionPermit, finish, serve_stream};
 use crate::http::access::protection::HttpSettings;
 
@@ -103,7 +104,7 @@ fn remove_unused(path: &Path) -> io::Result<()> {
 }
 
 /// Serves connections until `stop` is cancelled, and then lets responses in progress finish.
-pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
+pub(crate) async fn serve(socket: Socket, app: App, budget: Budget, stop: CancellationToken) {
     let Socket { listener, file, signpost } = socket;
     let listener = match UnixListener::from_std(listener) {
         Ok(listener) => listener,
@@ -124,7 +125,8 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
             Some(_) = connections.join_next() => {}
             accepted = accept(&listener, &semaphore) => match accepted {
                 Ok((stream, permit)) if is_trusted(&stream) => {
-                    connections.spawn(serve_stream(stream, app.clone(), ConnectionPermit::new(permit), stop.clone()));
+                    let permit = ConnectionPermit::new(permit);
+                    connections.spawn(serve_stream(stream, app.clone(), permit, budget.clone(), stop.clone()));
                 }
                 Ok(_) => tracing::debug!("a process of another user was refused at the Unix socket"),
                 Err(error) => {
@@ -145,7 +147,7 @@ async fn accept(listener: &UnixListener, semaphore: &Arc<Semaphore>) -> io::Resu
 }
 
 fn is_trusted(stream: &UnixStream) -> bool {
-    stream.peer_cred().is_ok_and(|peer| process_watch::is_trusted(peer.uid()))
+    stream.peer_cred().is_ok_and(|peer| local_users::is_trusted(peer.uid()))
 }
 
 /// Maximum number of connections.
@@ -173,7 +175,7 @@ mod tests {
         assert_eq!(why.code, Code::PortInUse, "{}", why.message);
         let stop = CancellationToken::new();
         let app = Router::new().route("/", get(|| async { "here" }));
-        let serving = tokio::spawn(serve(socket, app.into(), stop.clone()));
+        let serving = tokio::spawn(serve(socket, app.into(), Budget::default(), stop.clone()));
         let mut client = UnixStream::connect(&path).await.unwrap();
         client.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await.unwrap();
         let mut answer = String::new();

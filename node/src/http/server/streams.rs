@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::header;
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -97,6 +98,21 @@ where
     futures_util::stream::poll_fn(move |context| {
         events.poll_next_unpin(context).map(|event| event.or_else(|| events.take_result().as_ref().map(problem)))
     })
+}
+
+/// Returns true if the body of a response consists of server-sent events.
+pub(crate) fn has_events(response: &Response) -> bool {
+    response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream")
+}
+
+/// Returns the last part of a stream that must end early. A stream of events ends with the event `problem`. Any other
+/// stream breaks its connection, so that the client does not mistake it for a complete one.
+pub(crate) fn last_part(why: Diagnostic, has_events: bool) -> Result<Bytes, axum::Error> {
+    if has_events {
+        Ok(format!("event: problem\ndata: {}\n\n", why.to_problem()).into())
+    } else {
+        Err(axum::Error::new(why.message))
+    }
 }
 
 /// Creates an event with a JSON document.

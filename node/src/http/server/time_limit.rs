@@ -15,7 +15,7 @@ use api::types::millis;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use futures_util::TryStreamExt as _;
+use http_body_util::BodyExt as _;
 
 use super::entrance::NextLayer;
 
@@ -43,8 +43,8 @@ pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: im
 fn track_upload(body: &mut Body, begin: Instant) -> Arc<AtomicU64> {
     let gained_ms = Arc::new(AtomicU64::new(0));
     let (shared, mut bytes) = (gained_ms.clone(), 0);
-    *body = Body::from_stream(std::mem::take(body).into_data_stream().inspect_ok(move |part| {
-        bytes += part.len() as u64;
+    *body = Body::new(std::mem::take(body).inspect_frame(move |frame| {
+        bytes += frame.data_ref().map_or(0, |part| part.len() as u64);
         shared.store(millis(begin.elapsed().min(Duration::from_secs(bytes / RATE_MIN))), Ordering::Relaxed);
     }));
     gained_ms

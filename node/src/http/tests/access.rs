@@ -110,12 +110,14 @@ async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let (toy, stopping) = (Toy::new(), CancellationToken::new());
     toy.upgrade();
     let node = toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default().into())));
+    let tokens = Arc::new(crate::http::access::admission::KnownTokens::new(node.clone(), None));
     let state = HttpState::new(node, STREAMS, stopping.clone(), false);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (app, bounds) = (router(state, ClientAdmission::Open, false), listening::ConnectionLimits::of_this_process());
-    tokio::spawn(listening::serve(listener, None, app, bounds, stopping));
+    let app = router(state, ClientAdmission { tokens, exempt: Exempt::Everyone });
+    let bounds = listening::ConnectionLimits::of_this_process();
+    tokio::spawn(listening::serve(listener, None, app, bounds, Budget::default(), stopping));
     let cluster = Cluster::new([address.clone()]);
     let worker = json!({ "role": "worker", "ttl_ms": 600_000 });
     for (path, body) in [("/v1/tokens", json!({ "name": "a", "role": "observer" })), ("/v1/join-tokens", worker)] {

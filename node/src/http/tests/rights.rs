@@ -400,7 +400,7 @@ impl Watching {
             is_delayed: AtomicBool::new(false),
             waiting: Arc::new(()),
         };
-        Self { link: Arc::new(link), readers: Readers::default() }
+        Self { link: Arc::new(link), readers: Readers::new(Budget::default()) }
     }
 
     fn stream(&self, form: EventFormat) -> BoxStream<'static, Bytes> {

@@ -28,6 +28,7 @@ use security::Keyring;
 use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
 use crate::cluster::joining;
 use crate::files::store::Store;
+use crate::http::access::admission::Exempt;
 use crate::http::access::protection;
 use crate::node::LaunchPlan;
 use crate::start_errors;
@@ -203,10 +204,14 @@ impl Builder {
             let why = format!("{listen} is not a loopback address, and traffic is not encrypted without a secret");
             return Err(start::not_loopback(&why));
         }
-        if self.needs_token {
-            return Err(config_error("a node that requires tokens also needs a secret".to_owned())
-                .cause(format!("without one, any user of this machine could connect to {listen} as a node"))
-                .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret"));
+        // Such a node would refuse every connection.
+        if platform::is_portable() && (self.http.is_some() || !self.join.is_empty()) {
+            return Err(config_error("a node on this system needs a secret".to_owned())
+                .cause("without one, a node admits only its own user, and only Linux tells which user has connected")
+                .hint(
+                    "create a secret with `tenure secret new > FILE`, and name the file with --secret; or set \
+                     TENURE_INSECURE=true if you trust every user of this machine",
+                ));
         }
         unprotected("advertised", reachable_at)?;
         self.join.iter().filter_map(|address| address.parse().ok()).try_for_each(|seed| unprotected("seed", seed))
@@ -290,8 +295,7 @@ impl Builder {
             )
             .hint("name one with --zookeeper-tls-cert and --zookeeper-tls-key, or give the node a --secret"));
         }
-        let needs_token = self.needs_token || !(address.ip().is_loopback() || self.is_insecure);
-        port.bind(address, needs_token)
+        port.bind(address, Exempt::at(address.ip(), self.needs_token, self.is_insecure))
     }
 
     /// Returns the HTTP address, if the node serves HTTP.

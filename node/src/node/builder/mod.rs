@@ -211,8 +211,8 @@ impl Builder {
 
     /// Serves HTTP at this address. Port 0 picks a free port. By default, the node does not serve HTTP.
     ///
-    /// Every process of this machine can use a loopback address. At other addresses, the node serves HTTPS, and clients
-    /// need a token ([`Client::create_token`](crate::Client::create_token)). This needs [`Builder::secret_file`].
+    /// Clients need a token ([`Client::create_token`](crate::Client::create_token)), except for the node's user and root
+    /// on a loopback address. At other addresses, the node serves HTTPS, which needs [`Builder::secret_file`].
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.http = Some(address.into());
         self
@@ -406,8 +406,8 @@ impl Builder {
         self
     }
 
-    /// Allows addresses outside this machine although traffic is not encrypted, and accepts HTTP requests for every
-    /// host name. With a secret, this setting affects only HTTP.
+    /// Gives everyone who reaches the node full access, without encryption. With a secret, the links between nodes stay
+    /// protected.
     pub fn insecure(mut self) -> Self {
         self.is_insecure = true;
         self
@@ -500,8 +500,8 @@ impl Builder {
         self
     }
 
-    /// Makes clients of [`Builder::http`] use a token on loopback, too. As a result, other users of this machine have
-    /// no access. This needs [`Builder::secret_file`], because these users could otherwise connect like another node.
+    /// Makes the node's user and root send a token to [`Builder::http`], too. Use this behind a proxy that runs as one
+    /// of them.
     pub fn require_token(mut self) -> Self {
         self.needs_token = true;
         self

@@ -22,12 +22,13 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use platform::local_users::is_trusted;
 use protocol::backoff::Backoff;
 use protocol::client::Validity;
 use protocol::{ClusterId, NodeId, SessionId};
 use tokio::sync::watch;
 
-use super::{GREETING, WatchMessage, address, is_trusted};
+use super::{GREETING, WatchMessage, address};
 
 /// The sessions of this process, and the thread that sends them to nodes. The thread begins with the first session and
 /// ends with the client or node.

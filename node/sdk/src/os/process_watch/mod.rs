@@ -71,11 +71,6 @@ fn address(node: NodeId) -> std::io::Result<SocketAddr> {
     platform::system().abstract_address(format!("tenure-witness-{:016x}", node.0).as_bytes())
 }
 
-/// Returns true if processes of this user are trusted: the same user, or root.
-pub fn is_trusted(user: u32) -> bool {
-    user == nix::unistd::getuid().as_raw() || user == 0
-}
-
 /// The length of a message, in bytes.
 const MESSAGE: usize = 9;
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
+use platform::local_users::is_trusted;
 use protocol::state::{ClientEnd, Operation};
 use protocol::{NodeId, SessionId};
 use rustix::io::Errno;
@@ -28,7 +29,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-use super::{CONNECTIONS_MAX, GREETING, MESSAGE, NAMED_MAX, OTHERS_MAX, WatchMessage, address, is_trusted};
+use super::{CONNECTIONS_MAX, GREETING, MESSAGE, NAMED_MAX, OTHERS_MAX, WatchMessage, address};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
