@@ -501,7 +501,7 @@ impl State {
             SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(&operation.set),
         };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let members_max = super::compat::shards::max_members(self.version);
+        let members_max = super::migration::shards::max_members(self.version);
         let executed = self.rights.shards.execute(operation, (name_room.bytes, members_max), step);
         executed.map_err(|why| name_room.explain(why))
     }

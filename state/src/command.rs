@@ -30,7 +30,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_BEGUN, Quota};
-use super::compat::Offer;
+use super::migration::Offer;
 use super::nodes::defaults::{KindDefaults, defaults_size};
 #[cfg(doc)]
 use super::{Answer, Refused};
@@ -487,7 +487,7 @@ numbered_in_old_form! {
         /// every node can show it.
         pub failing: Option<Box<Failing>>,
         /// The task kinds that have slots of their own. Such a pool of slots is a
-        /// [share](crate::compat::shares::Share), and each value has the number that identifies the share, and then its
+        /// [share](crate::migration::shares::Share), and each value has the number that identifies the share, and then its
         /// number of slots.
         pub shares: BTreeMap<String, (u32, u32)>,
         /// The amounts that its attempts may take together.

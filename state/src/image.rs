@@ -56,11 +56,11 @@ use serde::{Deserialize, Serialize};
 
 use super::actors::ActorItem;
 use super::bounds::{MAX_KIND, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_size};
-use super::compat::OldScheduleRecord;
 use super::counters::{Counted, Mark};
 use super::idempotency::StoredAnswer;
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
+use super::migration::OldScheduleRecord;
 use super::nodes::NodeRun;
 use super::nodes::defaults::KindDefaults;
 use super::rights::shards::{LaterTokens, Revocations};

@@ -42,8 +42,6 @@ mod calendar;
 mod change;
 mod clients;
 mod command;
-#[doc(hidden)]
-pub mod compat;
 mod counters;
 mod dates;
 mod digest;
@@ -57,6 +55,8 @@ mod image;
 pub mod inspection;
 mod joins;
 mod keys;
+#[doc(hidden)]
+pub mod migration;
 mod nodes;
 mod outside;
 mod owners;
@@ -102,12 +102,14 @@ pub use base::{coverage, dice, forms, mutants, sorting};
 pub use calendar::Calendar;
 pub use change::*;
 pub use command::*;
-pub use compat::{Agenda, Description, NextTick, NodeView, Offer};
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use idempotency::{IDEMPOTENCY_RETENTION, Idempotent, IdempotentWrite, MAX_IDEMPOTENCY_BYTES};
 pub use image::{CHUNK_BYTES, ImageError, ImageRestorer, actors_in_chunk};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
+#[doc(hidden)]
+pub use migration as compat;
+pub use migration::{Agenda, Description, NextTick, NodeView, Offer};
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};
 pub use prefix_quotas::PrefixQuota;
@@ -274,7 +276,7 @@ impl State {
             Query::Get(key) => {
                 // Before version 4, a checkpoint was stored in a key. A read of such a key still returns the
                 // checkpoint.
-                let found = match compat::task_of_checkpoint(key) {
+                let found = match migration::task_of_checkpoint(key) {
                     Some(task) => Ok(self.checkpoint(task)),
                     None => self.keys.read(key),
                 };
@@ -623,7 +625,7 @@ impl State {
 
     /// Returns the last checkpoint of a task. It is in a key if it was written before version 4.
     fn checkpoint(&self, task: TaskId) -> Option<Value> {
-        let in_key = self.keys.read(&compat::checkpoint_key(task)).ok().flatten();
+        let in_key = self.keys.read(&migration::checkpoint_key(task)).ok().flatten();
         in_key.into_iter().chain(self.tasks.checkpoint_of(task)).max_by_key(|found| found.modified)
     }
 

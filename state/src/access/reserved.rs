@@ -2,7 +2,7 @@
 //! prefix, such as `t` or `schedule/`, may match them by chance, and must not give access to them.
 
 use super::Access;
-use crate::compat::{FOLDERS, attached_to, schedule_of};
+use crate::migration::{FOLDERS, attached_to, schedule_of};
 
 impl Access {
     /// Returns true if the client may use this key. Tenure's own keys need a prefix that includes their whole

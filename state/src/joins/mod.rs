@@ -46,10 +46,10 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
 use super::calendar::Now;
-use super::compat::joins::{forgets_absent_workers, max_tokens, max_workers};
 use super::digest::{Sum, Tag, fingerprint};
 use super::expiry_dates::ExpiryDates;
 use super::image::Item;
+use super::migration::joins::{forgets_absent_workers, max_tokens, max_workers};
 use crate::Refused;
 use crate::types::{ClusterTime, NodeId, UnixTime};
 use crate::version::Version;

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use crate::bounds::MAX_NODES;
-use crate::compat::joins::has_voter_reserve;
+use crate::migration::joins::has_voter_reserve;
 use crate::nodes::NodeRun;
 use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};

@@ -110,7 +110,7 @@ macro_rules! numbered {
 }
 pub(crate) use numbered;
 
-/// Declares a record with numbered fields whose released encoding has no list for them. Code in `compat` stores each
+/// Declares a record with numbered fields whose released encoding has no list for them. Code in `migration` stores each
 /// field in a part of the old encoding that all releases pass on unchanged, such as a label of a worker's offer. So the
 /// fields need no cluster version.
 macro_rules! numbered_in_old_form {

@@ -9,7 +9,7 @@
 //! * These formats are stored, and other releases generate them too, so they never change.
 
 use super::TaskDefinition;
-use crate::compat::{attached_to, replayed_task, schedule_of};
+use crate::migration::{attached_to, replayed_task, schedule_of};
 use crate::types::{TaskId, UnixTime};
 
 impl TaskDefinition {

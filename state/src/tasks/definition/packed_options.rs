@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
-use crate::compat::{attached_to, replayed_task, schedule_of};
+use crate::migration::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::definition::policy::PolicyChoices;

@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
-use crate::compat::{OWN_LABELS, label_group, split_labels};
+use crate::migration::{OWN_LABELS, label_group, split_labels};
 use crate::types::{JobId, SessionId};
 use crate::waits::Unfit;
 use crate::{Depth, PackedOptions, Resources, TaskDefinition, TaskSpec, WorkerOffer};

@@ -36,9 +36,9 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{MAX_UNDO, PLAN_BYTES, full};
-use crate::compat::{is_same_undo, undo_digest, undo_item};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
+use crate::migration::{is_same_undo, undo_digest, undo_item};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::records::record::spec_weight;
 use crate::tasks::{Delivery, InDoubtMark, Tasks};

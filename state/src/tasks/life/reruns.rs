@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use crate::answer::require;
-use crate::compat::replayed_task;
+use crate::migration::replayed_task;
 use crate::tasks::Tasks;
 use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::records::record::Record;

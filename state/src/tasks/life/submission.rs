@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use crate::bounds::{QuotaShare, check_batch, full};
-use crate::compat;
+use crate::migration;
 use crate::tasks::{Record, Tasks, definition};
 use crate::types::TaskId;
 use crate::{ClusterChange, PackedOptions, Pauses, Refused, Step, Submitted, TaskDefinition, TaskPlan, TaskSpec};
@@ -174,7 +174,7 @@ impl Tasks {
             return Submitted { task, fresh: false };
         }
         // Older clients encode some options in labels or in the idempotency key. These become proper options here.
-        let (spec, options) = compat::recorded(spec, options, self.version);
+        let (spec, options) = migration::recorded(spec, options, self.version);
         let task = match replayed {
             Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),
             None => self.record_first(&spec, plan, options, step),

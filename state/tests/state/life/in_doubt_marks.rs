@@ -92,7 +92,7 @@ fn a_purge_passes_over_a_held_task() {
 #[test]
 fn a_released_task_does_not_end_with_the_session_of_its_submitter() {
     for mut world in [World::new(), World::dated()] {
-        let once_key = Some(compat::attached_key("s7", 1));
+        let once_key = Some(migration::attached_key("s7", 1));
         let held = world.submit(TaskSpec { once_key: once_key.clone(), ..once("a") });
         world.succeed();
         assert!(world.decide(HeldVerdict::Release, held));

@@ -68,7 +68,7 @@ fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_inpu
 #[test]
 fn the_labels_and_once_keys_of_earlier_releases_become_options() {
     let mut world = World::dated();
-    let mut spec = TaskSpec { once_key: Some(compat::attached_key("s7", 1)), ..task() };
+    let mut spec = TaskSpec { once_key: Some(migration::attached_key("s7", 1)), ..task() };
     spec.set_tenant("ada");
     spec.needs.insert(TaskSpec::TRACE.into(), "00-1".into());
     let id = world.submit(spec);

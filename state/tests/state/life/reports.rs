@@ -3,7 +3,7 @@
 use super::*;
 
 fn checkpoint(world: &World, task: TaskId) -> Option<Bytes> {
-    let [typed, by_key] = [Query::Checkpoint(task), Query::Get(compat::checkpoint_key(task))];
+    let [typed, by_key] = [Query::Checkpoint(task), Query::Get(migration::checkpoint_key(task))];
     assert_eq!(world.state.query(&typed), world.state.query(&by_key));
     Option::<Value>::try_from(world.state.query(&typed)).unwrap().map(|found| found.value)
 }
@@ -34,7 +34,7 @@ fn a_checkpoint_of_version_3_counts_until_a_newer_one_is_stored() {
     let mut world = World::dated();
     let task = world.submit(task());
     let fence = world.assign(task, 1);
-    world.client(put(&compat::checkpoint_key(task), "old", Expect::Any));
+    world.client(put(&migration::checkpoint_key(task), "old", Expect::Any));
     assert_eq!(checkpoint(&world, task), Some("old".into()));
     world.client(Operation::Report { task, fence, report: AttemptReport::Checkpoint("new".into()) });
     assert_eq!(checkpoint(&world, task), Some("new".into()));

@@ -18,7 +18,7 @@ use crate::WorkerOffer;
 /// Slots that only these kinds of task use.
 ///
 /// ```
-/// use state::compat::shares::Share;
+/// use state::migration::shares::Share;
 ///
 /// let share = Share { kinds: ["resize".to_owned()].into(), slots: 4 };
 /// assert!(share.kinds.contains("resize"));

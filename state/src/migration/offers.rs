@@ -38,8 +38,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{MAX_KIND, MAX_LABELS, MAX_OFFERED, cut};
-use crate::compat::shares::Share;
 use crate::digest::{Tag, fingerprint};
+use crate::migration::shares::Share;
 use crate::text::{from_hex, hex};
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 use crate::version::{Build, Version};
