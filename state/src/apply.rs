@@ -50,7 +50,6 @@ use super::{
 use crate::configuration::ConfState;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
-use crate::version::Version;
 
 impl State {
     /// Applies a configuration entry of the log and updates the roster from it.
@@ -282,10 +281,9 @@ impl State {
                 self.tasks.check_ceilings(submission, ceilings)?;
                 self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
             }
-            // Since version 4, the leader reports the date and lists the ticks itself. These two requests can only be
-            // left over from before the upgrade.
-            Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
-            Operation::Schedule(ScheduleOperation::Tick { .. }) if self.version >= Version::V4 => {
+            // The leader reports the date and lists the ticks itself, so only old logs have these two requests.
+            Operation::SetDate(_) if self.rules().dates_entries() => Ok(Answer::Ok),
+            Operation::Schedule(ScheduleOperation::Tick { .. }) if self.rules().dates_entries() => {
                 Err(CONFLICT_WITHOUT_REVISION)
             }
             Operation::Schedule(operation) => {
@@ -301,7 +299,7 @@ impl State {
             }
             Operation::Job(job, action) => {
                 // A job is also subject to the quota of its own name's prefix, `of_job`.
-                let tokens = (self.version >= Version::V9).then_some(&self.tokens);
+                let tokens = (self.rules().checks_tokens_for_hooks()).then_some(&self.tokens);
                 let allowance = Allowance { tokens, of_job: ceilings.ceiling_of(&job.name, &self.tasks), ..allowance };
                 self.tasks.change_job(job, action, allowance, step)
             }
@@ -374,13 +372,13 @@ impl State {
             }
             Operation::SetPrefixQuota { prefix, bytes } => self.set_prefix_quota(prefix, *bytes).map(|()| Answer::Ok),
             Operation::CreateJoinToken(token) => {
-                self.joins.create(*token, now, self.version)?;
+                self.joins.create(*token, now, self.rules())?;
                 Ok(Answer::Ok)
             }
             // A worker joins the cluster with a token.
             Operation::Join(join) => {
                 let has_session = |node: NodeId| self.nodes.of_node(node).is_some();
-                self.joins.admit(join, now, self.version, has_session).map(|since| Answer::Joined { since })
+                self.joins.admit(join, now, self.rules(), has_session).map(|since| Answer::Joined { since })
             }
             Operation::Token(operation) => self.tokens.execute(operation, now),
             // An operator releases or drops tasks that are held after a restore or a recovery.
@@ -460,7 +458,7 @@ impl State {
             ceilings: others.ceilings(),
             clients: &self.clients,
             rights: &self.rights,
-            version: self.version,
+            rules: self.rules(),
         };
         write(&mut self.keys, &context, &mut Step { time: self.time, revision: &mut self.revision, changes })
     }
@@ -501,7 +499,7 @@ impl State {
             SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(&operation.set),
         };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let members_max = super::migration::shards::max_members(self.version);
+        let members_max = self.rules().max_shard_members();
         let executed = self.rights.shards.execute(operation, (name_room.bytes, members_max), step);
         executed.map_err(|why| name_room.explain(why))
     }
@@ -742,7 +740,7 @@ impl State {
                     self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
                 }
                 self.end_hosted(Host { node, incarnation }, changes);
-                self.joins.note_return(node, self.time, self.version);
+                self.joins.note_return(node, self.time, self.rules());
                 self.revision = self.revision.next();
                 self.nodes.open(self.revision, self.time, run, ttl)
             }
@@ -792,9 +790,9 @@ impl State {
         // A worker that has joined with a token is forgotten some time after its session has ended. That time is
         // shorter if it runs with `--never-vote`.
         if offer.never_votes {
-            self.joins.note_departure(node, self.time, self.version);
+            self.joins.note_departure(node, self.time, self.rules());
         } else {
-            self.joins.note_absence(node, self.time, self.version);
+            self.joins.note_absence(node, self.time, self.rules());
         }
         self.review_offer(node);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };

@@ -41,14 +41,14 @@ impl State {
     /// Lists the first dates of schedules that are due, for [`Command::Ticks`](super::Command::Ticks).
     #[must_use]
     pub fn due_dates(&self, now: UnixTime, cron: NextDate) -> Vec<DueDates> {
-        self.schedules.due(LeaderClock { now, cron, version: self.version })
+        self.schedules.due(LeaderClock { now, cron, rules: self.rules() })
     }
 
     /// Checks a limited number of schedules after this name, and lists those whose next tick is too far in the future,
     /// because it was computed while a leader's clock was ahead. Also returns the name to continue with.
     #[must_use]
     pub fn dates_ahead(&self, after: Option<&str>, now: UnixTime, cron: NextDate) -> (Vec<DueDates>, Option<Arc<str>>) {
-        self.schedules.ahead(after, LeaderClock { now, cron, version: self.version })
+        self.schedules.ahead(after, LeaderClock { now, cron, rules: self.rules() })
     }
 
     pub(super) fn now(&self) -> Now {

@@ -77,6 +77,7 @@ use super::tasks::{
 use super::tokens::Token;
 use super::tree::Password;
 use super::{PackedOptions, State};
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::types::{
     Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime,
@@ -122,7 +123,7 @@ impl State {
         let head = Head { time, revision, totals: tasks.totals(), digest: self.digest() };
         let before_tasks = [Item::Head(head), Item::Roster(roster)]
             .into_iter()
-            .chain((version > Version::FIRST && !is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
+            .chain((!is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
             .chain((quota != Quota::default() && !is_on(Bug::ForgetsQuota)).then_some(Item::Quota(quota)))
             .chain(self.prefix_quotas.items())
             .chain((!calendar.is_empty()).then_some(Item::Calendar(calendar)))
@@ -445,7 +446,7 @@ impl ImageRestorer {
                 (state.time, state.revision) = (head.time, head.revision);
                 state.tasks.restore_totals(head.totals);
                 if is_on(Bug::WeighsByBuild) {
-                    state.tasks.weigh_for(Version::NEWEST);
+                    state.tasks.weigh_for(Rules::of(Version::NEWEST));
                 }
                 self.head = Some(head);
                 head.revision.0 <= COUNTER_MAX && head.totals.is_sound(COUNTER_MAX)
@@ -455,18 +456,15 @@ impl ImageRestorer {
                 state.roster.wished().len() <= MAX_VOTERS
             }
             Item::Version(version) => {
-                state.version = version;
-                state.tasks.begin_version(version);
-                state.actors.begin_version(version);
-                state.rights.shards.begin_version(version, state.time);
-                version > Version::FIRST
+                state.adopt(version);
+                version >= Version::default()
             }
             Item::Quota(quota) => {
                 state.quota = quota;
                 quota != Quota::default() && quota.checked().is_ok()
             }
             Item::PrefixQuota(prefix, bytes) => {
-                state.version >= Version::V9 && state.set_prefix_quota(&prefix, Some(bytes)).is_ok()
+                state.rules().has_prefix_quotas() && state.set_prefix_quota(&prefix, Some(bytes)).is_ok()
             }
             Item::Client { id, ttl, deadline, first_incomplete, about } => {
                 self.client = Some(id);

@@ -564,31 +564,31 @@ impl State {
     /// sixteenth. A queue that has filled the quota shrinks only if its items can be claimed, and a member that
     /// restarts, such as a host of sharded actors, must be able to join again.
     fn room_for_consumers(&self) -> u64 {
-        let reserve = if self.version >= Version::V11 { self.quota.0 / 16 } else { 0 };
+        let reserve = if self.rules().reserves_room_for_consumers() { self.quota.0 / 16 } else { 0 };
         self.quota.left(self.charged_bytes().saturating_sub(reserve))
     }
 
     /// Returns the size of all data as it counts against keys, coordination primitives, counters and actors, in bytes.
     fn charged_bytes(&self) -> u64 {
         let others = self.bytes_beside_tasks();
-        self.quota.charge(self.version, self.tasks.bytes(), others) + others
+        self.quota.charge(self.rules(), self.tasks.bytes(), others) + others
     }
 
     /// Returns the part of the quota that tasks may take, and how much of it they use.
     fn share_of_tasks(&self) -> bounds::QuotaShare {
-        bounds::QuotaShares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks
+        bounds::QuotaShares::of(self.quota, self.rules(), self.tasks.bytes(), self.counters.mark_bytes()).tasks
     }
 
     /// Returns the part of the quota that the idempotency keys of counters (*marks*) may take, and how much of it they
     /// use.
     fn share_of_marks(&self) -> bounds::QuotaShare {
-        bounds::QuotaShares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks
+        bounds::QuotaShares::of(self.quota, self.rules(), self.charge_of_tasks(), self.counters.mark_bytes()).marks
     }
 
     /// Returns the size that tasks count for against other data, in bytes. It may be below their real size; see
     /// `Quota::charge`.
     fn charge_of_tasks(&self) -> u64 {
-        self.quota.charge(self.version, self.tasks.bytes(), self.bytes_beside_tasks())
+        self.quota.charge(self.rules(), self.tasks.bytes(), self.bytes_beside_tasks())
     }
 
     fn bytes_beside_tasks(&self) -> u64 {

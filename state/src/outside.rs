@@ -26,6 +26,7 @@ use super::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
 use super::nodes::NodeRun;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
+use crate::migration::Rules;
 use crate::profile::Profile;
 use crate::sorting::CollectTree as _;
 use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
@@ -98,7 +99,7 @@ impl Program {
     #[doc(hidden)]
     #[must_use]
     pub fn is_drained_with_node(&self, version: Version) -> bool {
-        !self.can_move || version < Version::V10
+        !self.can_move || !Rules::of(version).lets_workers_leave_drained_nodes()
     }
 
     /// Refuses a description that exceeds a limit.
@@ -115,11 +116,10 @@ impl State {
         ttl: Duration,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        // `most_offered` is the limit for the total size of all offers.
-        self.nodes.check(&run, ttl, self.most_offered())?;
+        self.nodes.check(&run, ttl, self.rules().max_offered())?;
         // The worker's offer names the build of the node that it polls. That build must support the cluster version, or
         // it could not decode the worker's grants (V3 in `docs/internals/rules.md`).
-        if self.version >= Version::V8 {
+        if self.rules().checks_builds_of_external_workers() {
             self.check_build(&run.offer)?;
         }
         let worker = run.node;
@@ -172,7 +172,8 @@ impl State {
         let mut nodes = self.bare_node_views();
         let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
         // The answer must fit into a message, so kinds are left out if the workers have too many different ones.
-        let mut bytes_left = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
+        let mut bytes_left =
+            self.rules().max_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
         {

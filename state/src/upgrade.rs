@@ -1,7 +1,6 @@
 //! Reads and raises the cluster version. A node *speaks* a version if its build supports it.
 
 use super::State;
-use super::digest::{Tag, fingerprint};
 use crate::mutants::{Bug, is_on};
 use crate::types::{Incarnation, NodeId};
 use crate::version::Version;
@@ -42,21 +41,14 @@ impl State {
         if version > self.version.next() {
             return Err(Refused::Invalid(format!("version {version} does not follow version {}", self.version)));
         }
-        self.version = self.version.max(version);
-        self.tasks.begin_version(self.version);
-        self.actors.begin_version(self.version);
-        self.rights.shards.begin_version(self.version, self.time);
-        // These versions change which workers count as available for the tasks under limits.
-        if version == Version::V8 || version == Version::V10 {
-            self.review_offers();
-        }
+        self.rise_to(version);
         Ok(Answer::Ok)
     }
 
-    /// Returns true if a worker accepts tasks. From version 8 on, a worker that is shutting down offers zero `slots`,
-    /// but may still accept the children of its running tasks (D42).
+    /// Returns true if a worker accepts tasks. A worker that is shutting down offers zero `slots`, but may still accept
+    /// the children of its running tasks (D42).
     pub(super) fn has_slots(&self, offer: &WorkerOffer) -> bool {
-        if self.version >= Version::V8 { offer.capacity() > 0 } else { offer.slots > 0 }
+        if self.rules().counts_slots_for_children() { offer.capacity() > 0 } else { offer.slots > 0 }
     }
 
     /// Refuses a node that cannot read the log of this cluster (V3).
@@ -67,10 +59,5 @@ impl State {
         }
         let (ours, what) = (self.version, "and this node's release");
         Err(Refused::Invalid(format!("the cluster has version {ours}, {what} {release} speaks only up to {speaks}")))
-    }
-
-    /// Returns the hash of the version. It is zero in the first version, as in builds that know no version (V2).
-    pub(super) fn version_digest(&self) -> u64 {
-        if self.version == Version::FIRST { 0 } else { fingerprint(Tag::Version, &self.version) }
     }
 }

@@ -15,7 +15,6 @@ use bytes::Bytes;
 
 use super::{Assembly, Bundle, BundleContents, FileName, FilePart, count_unreadable};
 use crate::state::State;
-use crate::version::Version;
 
 /// The files of the archive that have been read from a backup so far.
 #[derive(Debug, Default)]
@@ -83,7 +82,7 @@ impl BackupCheck {
             match self.unreadable.get(&listed.bundle) {
                 Some(&tasks) => missing.lost += u64::from(tasks),
                 // The backup has no file for this bundle. Before cluster version 11, it may have been lost or removed.
-                None if state.version() < Version::V11 => missing.unexplained += u64::from(listed.tasks),
+                None if !state.rules().backups_mark_lost_files() => missing.unexplained += u64::from(listed.tasks),
                 // Since that version, the bundle was certainly removed. Only the tasks that must stay in the state,
                 // because others depend on them, count as lost.
                 None => missing.lost += state.remove_archived_except(listed.bundle, &BTreeSet::new()),

@@ -27,7 +27,6 @@ use crate::mutants::{Bug, is_on};
 use crate::prefix_quotas::Growth;
 use crate::table::{Row, Table};
 use crate::types::{MessageId, Revision, TaskId};
-use crate::version::Version;
 use crate::{ClusterChange, State, Step, Submitted, TaskSpec, TaskState};
 
 /// The end of a task or a message that an actor has awaited.
@@ -95,9 +94,12 @@ impl State {
     pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> AnswerSource {
         let has_other_kind = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
         match &spec.once_key {
-            Some(key) if !fresh && self.version >= Version::V9 && has_other_kind() => Err(AwaitedOutcome::TaskFailed(
-                shortened(&format!("the once key `{key}` belongs to {task}, which is not of the kind `{}`", spec.kind)),
-            )),
+            Some(key) if !fresh && self.rules().checks_kinds_of_awaited_tasks() && has_other_kind() => {
+                Err(AwaitedOutcome::TaskFailed(shortened(&format!(
+                    "the once key `{key}` belongs to {task}, which is not of the kind `{}`",
+                    spec.kind
+                ))))
+            }
             _ => Ok(Awaited::Task(task)),
         }
     }

@@ -7,7 +7,7 @@
 //! into the mailbox, and `remove_dead` lets the reply expire.
 //!
 //! A message in a mailbox is called a *letter*. Its *place* is its sort key there, which equals its id unless it was
-//! replayed. Its *note* holds further facts, such as its origin. Notes exist since cluster version 8 (`has_notes`).
+//! replayed. Its *note* holds further facts, such as its origin.
 //!
 //! # Invariants
 //!
@@ -37,7 +37,7 @@ impl Actors {
         if is_awaited || is_on(Bug::DropsDeadLetters) {
             return;
         }
-        if self.has_notes {
+        if self.rules.has_message_notes() {
             // The stored reply holds the idempotency key, so it must not expire while the dead letter exists. The note
             // remembers for how long to keep the key after the dead letter is removed.
             self.notes.add(id, Note { origin, keep: once.map(|_| keep), ..Note::default() });
@@ -59,7 +59,7 @@ impl Actors {
         self.take_dead(kind, id);
         // `grant` takes the next revision, which sorts the letter after all that are in the mailbox.
         let place = MessageId(step.grant().0);
-        if self.has_notes && !is_on(Bug::ReplaysAsNew) {
+        if self.rules.has_message_notes() && !is_on(Bug::ReplaysAsNew) {
             // The letter keeps its id, and takes its idempotency key back from the stored reply. Its note records its
             // new place at the end of the mailbox.
             let Note { origin, keep, .. } = self.notes.take(id);

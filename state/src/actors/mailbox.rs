@@ -47,7 +47,7 @@ impl Actors {
         step: &mut Step<'_>,
     ) -> MessageId {
         let id = self.append(actor, letter, step);
-        if self.has_notes {
+        if self.rules.has_message_notes() {
             self.notes.add(id, Note { origin, ..Note::default() });
         }
         id
@@ -131,7 +131,7 @@ impl Actors {
         let Some(pause) = retry.pause(first.message.is_call, &failure, failures) else {
             return self.give_up_first(actor, failure, step);
         };
-        if self.has_notes {
+        if self.rules.has_message_notes() {
             // Record the reason if the cluster has refused the turn, and otherwise clear an earlier reason.
             let refusal = if let ActorFailure::Refused(why) = failure.shortened() { Some(why) } else { None };
             self.notes.set_refusal(place, refusal);

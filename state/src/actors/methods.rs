@@ -30,8 +30,8 @@ pub(crate) struct Method(Arc<str>);
 impl Actors {
     /// Refuses a message whose idempotency key belongs to another method.
     pub(super) fn check_method(&self, actor: &ActorId, message: &NewMessage) -> Result<(), Refused> {
-        // `earlier` is the message that has used this key before. `has_methods` is false below cluster version 9.
-        let earlier = self.earlier(actor, message).filter(|_| self.has_methods);
+        // `earlier` is the message that has used this key before.
+        let earlier = self.earlier(actor, message).filter(|_| self.rules.ties_keys_to_methods());
         match earlier.and_then(|id| self.method_of(actor, id)) {
             Some(first) if method_in(&message.body).is_some_and(|method| method != first) => {
                 Err(Refusal { method: first.to_owned(), ..Refusal::new(RefusalCode::KEY_OF_OTHER_METHOD) }.into())
@@ -43,7 +43,7 @@ impl Actors {
     /// Stores the method of a message that leaves its mailbox. Its idempotency key lives on in the stored reply, which
     /// does not contain the body.
     pub(super) fn keep_method(&mut self, id: MessageId, body: &[u8]) {
-        if self.has_methods
+        if self.rules.ties_keys_to_methods()
             && let Some(name) = method_in(body)
         {
             self.methods.insert(&id, Method(name.into()));

@@ -65,7 +65,6 @@ use super::{Answer, Capacity, ClusterChange, Quota, Refused, Resource, SetId, Se
 use crate::mutants::{Bug, is_on};
 use crate::prefix_quotas::{Growth, NameRoom};
 use crate::types::MessageId;
-use crate::version::Version;
 
 impl State {
     /// Executes an operation on actors.
@@ -101,9 +100,8 @@ impl State {
                 check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
                 // Each message has its own result. A refusal for lack of space quotes the default quota in its text,
-                // and `named_in` puts the configured quota there. The answer is stored in the state, and must be equal
-                // on older replicas. So before cluster version 11, it keeps quoting the default.
-                let quota = if self.version >= Version::V11 { self.quota } else { Quota::default() };
+                // and `named_in` puts the configured quota there.
+                let quota = if self.rules().names_actual_quota() { self.quota } else { Quota::default() };
                 let sent = messages.iter().map(|(key, it)| {
                     self.send(&actor(key), std::slice::from_ref(it), changes).map_err(|why| quota.named_in(why))
                 });
@@ -201,15 +199,6 @@ impl State {
 }
 
 impl Actors {
-    /// Adopts the rules of a cluster version.
-    pub(super) fn begin_version(&mut self, version: Version) {
-        // These flags switch on the stored notes about messages (see `notes`), the check that an idempotency key is
-        // used with only one method, and the freeing of keys in `keeps_key`.
-        self.has_notes = version >= Version::V8;
-        self.has_methods = version >= Version::V9;
-        self.frees_keys = version >= Version::V9;
-    }
-
     /// Returns the id of the earlier message with the idempotency key of this one.
     fn earlier(&self, actor: &ActorId, message: &NewMessage) -> Option<MessageId> {
         self.once.get(&(actor.clone(), message.once.clone()?)).copied().filter(|_| !is_on(Bug::IgnoresOnceOfCalls))
@@ -226,7 +215,7 @@ impl Actors {
     /// The key of a transient failure is freed instead, so that the caller can try again. There are two exceptions: a
     /// failed singleton may have had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
-        let is_key_freed = self.frees_keys
+        let is_key_freed = self.rules.frees_keys_of_failures()
             && matches!(content, LetterContent::Done(Err(failure)) if failure.is_transient())
             && actor.kind.purpose == SetPurpose::Actors
             && !self.dead.contains_key(&(actor.kind.clone(), id));

@@ -26,6 +26,7 @@ use super::stuck::FailedStart;
 use super::{ActorCounts, ActorId, ActorState, DeadLetter, NewMessage, TurnResult, result_size};
 use crate::SetId;
 use crate::digest::Tag;
+use crate::migration::Rules;
 use crate::prefix_quotas::{Charged, PrefixBytes};
 use crate::table::{Row, Table};
 use crate::types::{ClusterTime, Fence, MessageId, Revision};
@@ -49,12 +50,7 @@ pub struct Actors {
     pub(crate) holdovers: Holdovers,
     /// The singletons that do not start (see `stuck`).
     pub(super) failed_starts: Table<FailedStart>,
-    /// True if the version of the cluster has notes.
-    pub(super) has_notes: bool,
-    /// True if the version of the cluster ties idempotency keys to methods.
-    pub(super) has_methods: bool,
-    /// True if the version of the cluster lets a caller free the idempotency key of a failure.
-    pub(super) frees_keys: bool,
+    pub(crate) rules: Rules,
     /// The mailboxes whose first letters have failed more often than the default policy allows.
     pub(super) failing: OrdSet<ActorId>,
     /// The keys of the actors whose mailboxes are ready, by actor type, shard and stamp.

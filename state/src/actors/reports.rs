@@ -35,7 +35,6 @@ use super::{ActorFailure, ActorId, HostReport, HostWork};
 use crate::bounds::check_size;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Fence, MessageId, SessionId};
-use crate::version::Version;
 use crate::{ClusterChange, SetId, SetPurpose, State, Step};
 
 impl State {
@@ -56,7 +55,7 @@ impl State {
 
         // A singleton's reply is checked against these. `room` is the quota that this actor type may still use.
         let (room, quota) = (self.room_for_hosts(kind), self.quota);
-        let names_actual_quota = self.version >= Version::V11;
+        let names_actual_quota = self.rules().names_actual_quota();
 
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match (kind.purpose, &report.work, mailbox) {

@@ -17,7 +17,6 @@ use crate::bounds::MAX_PAGE;
 use crate::digest::Tag;
 use crate::table::Row;
 use crate::types::{ClusterTime, Revision, SessionId};
-use crate::version::Version;
 use crate::{Refused, SetId, SetPurpose, State};
 
 /// One actor of a kind, or a singleton, that makes no progress although it has hosts.
@@ -46,7 +45,7 @@ pub enum StuckCause {
     HeldOver(SessionId),
     /// The singleton has not started, for this reason.
     NotStarted(String),
-    /// The host of a sharded actor has reported this trouble. Since [`Version::V11`].
+    /// The host of a sharded actor has reported this trouble.
     Reported(String),
 }
 
@@ -63,7 +62,7 @@ impl State {
     /// shards that stands for the singleton or the kind. If `failure` is `None`, the earlier report is removed.
     pub(super) fn note_start(&mut self, set: &SetId, failure: Option<&str>) -> Result<(), Refused> {
         // Sharded actors run on an ordinary set of shards, whose purpose is `Application`.
-        let is_sharded = set.purpose == SetPurpose::Application && self.version >= Version::V11;
+        let is_sharded = set.purpose == SetPurpose::Application && self.rules().reports_stuck_sharded_actors();
         if !(is_sharded || set.purpose == SetPurpose::Singleton) || !self.rights.shards.sets().contains_key(set) {
             return Err(Refused::NotFound);
         }

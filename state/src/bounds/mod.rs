@@ -33,6 +33,7 @@ pub use super::tasks::features::workflows::bounds::{
     MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_TREE_LEVELS, MAX_WAIT, RETIRED_KEY_KEEP,
     SIGNAL_TIMEOUT, STEP_PAUSE,
 };
+use crate::migration::Rules;
 use crate::types::Revision;
 use crate::version::Version;
 use crate::wire::{MAX_COMMAND, MAX_MESSAGE, MAX_TREE_COMMAND, MAX_TREE_VALUE, MAX_VALUE};
@@ -282,7 +283,7 @@ impl TreeLimits {
     /// Returns the limits of a version. They never fall.
     #[must_use]
     pub fn of(version: Version) -> Self {
-        if version < Version::V5 {
+        if !Rules::of(version).has_large_trees() {
             Self { command: MAX_COMMAND, value: MAX_VALUE, owned: (16_384, 1024 * 1024) }
         } else {
             Self { command: MAX_TREE_COMMAND, value: MAX_TREE_VALUE, owned: (131_072, 32 * 1024 * 1024) }

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_BYTES, QUOTAS};
-use crate::version::Version;
+use crate::migration::Rules;
 use crate::{Capacity, Refused, Resource};
 
 /// The greatest total size of tasks, keys, coordination primitives and counters, in bytes. It is a part of the
@@ -34,9 +34,9 @@ impl Quota {
     /// `docs/internals/rules.md`).
     ///
     /// For example, with a quota of 100 MiB and 20 MiB of keys, tasks count for at most 70 MiB, even if their results
-    /// have grown to 150 MiB. So 10 MiB remain for new keys. Before cluster version 8, tasks count in full.
-    pub(crate) fn charge(self, version: Version, tasks: u64, others: u64) -> u64 {
-        if version < Version::V8 { tasks } else { tasks.min(Self(self.left(others)).for_backlog()) }
+    /// have grown to 150 MiB. So 10 MiB remain for new keys.
+    pub(crate) fn charge(self, rules: Rules, tasks: u64, others: u64) -> u64 {
+        if rules.caps_charge_of_tasks() { tasks.min(Self(self.left(others)).for_backlog()) } else { tasks }
     }
 
     /// Returns the same quota, or refuses one that is too small or too large.
@@ -92,11 +92,9 @@ pub(crate) struct QuotaShare {
 }
 
 impl QuotaShares {
-    /// Returns the shares in this cluster version, given the bytes in use by tasks and by the idempotency keys of
-    /// counters (`marks`).
-    pub(crate) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
-        // Before cluster version 3, the shares have no limits.
-        if version < Version::V3 {
+    /// Returns the shares, given the bytes in use by tasks and by the idempotency keys of counters (`marks`).
+    pub(crate) fn of(quota: Quota, rules: Rules, tasks: u64, marks: u64) -> Self {
+        if !rules.shares_quota() {
             let all = QuotaShare { taken: 0, limit: u64::MAX };
             return Self { tasks: all, marks: all };
         }

@@ -49,10 +49,9 @@ use super::calendar::Now;
 use super::digest::{Sum, Tag, fingerprint};
 use super::expiry_dates::ExpiryDates;
 use super::image::Item;
-use super::migration::joins::{forgets_absent_workers, max_tokens, max_workers};
 use crate::Refused;
+use crate::migration::Rules;
 use crate::types::{ClusterTime, NodeId, UnixTime};
-use crate::version::Version;
 
 /// The SHA-256 hash of a join token, or of a client's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -158,7 +157,7 @@ enum RecordId {
 
 impl Joins {
     /// Records a new token. A repetition changes nothing.
-    pub(super) fn create(&mut self, token: NewJoinToken, now: Now, version: Version) -> Result<(), Refused> {
+    pub(super) fn create(&mut self, token: NewJoinToken, now: Now, rules: Rules) -> Result<(), Refused> {
         if self.tokens.contains_key(&token.hash) {
             return Ok(());
         }
@@ -166,7 +165,7 @@ impl Joins {
             let (least, most) = (TOKEN_TTL_MIN.as_secs(), TOKEN_TTL_MAX.as_secs() / 3600);
             return Err(Refused::Invalid(format!("a join token is valid for {least} s to {most} h")));
         }
-        let most = max_tokens(version);
+        let most = rules.max_join_tokens();
         if self.tokens.len() >= most {
             return Err(Refused::Quota(format!("{most} join tokens are valid: wait until some expire")));
         }
@@ -188,14 +187,14 @@ impl Joins {
         &mut self,
         join: &Join,
         now: Now,
-        version: Version,
+        rules: Rules,
         has_session: impl Fn(NodeId) -> bool,
     ) -> Result<u64, Refused> {
         check_size(join.name.len(), MAX_KIND)?;
         let Some(hash) = join.token else {
             // Without a token, this is a renewal. The call only checks that the worker has joined and was not removed.
             self.certificate_start(join)?;
-            return Ok(self.set_joined(join, self.next_deadline(join.node, now.time, version)));
+            return Ok(self.set_joined(join, self.next_deadline(join.node, now.time, rules)));
         };
         // `left` is the token's remaining lifetime, by cluster time and by its wall-clock date.
         let is_valid = |token: &TokenRecord| !self.dates.left(&hash, token.until, now).is_zero();
@@ -211,7 +210,7 @@ impl Joins {
                 Err(Refused::Invalid("another worker has the same id: try again with an empty data folder".into()))
             }
             None => {
-                self.make_room(join.node, now.time, version, has_session)?;
+                self.make_room(join.node, now.time, rules, has_session)?;
                 self.set_token(hash, TokenRecord { used_by: Some(join.node), ..token });
                 Ok(self.set_joined(join, now.time + WORKER_KEEP))
             }
@@ -228,7 +227,7 @@ impl Joins {
     }
 
     /// Returns the time at which a worker will be forgotten, if it renews its certificate or ends its session at `now`.
-    fn next_deadline(&self, node: NodeId, now: ClusterTime, version: Version) -> ClusterTime {
+    fn next_deadline(&self, node: NodeId, now: ClusterTime, rules: Rules) -> ClusterTime {
         let usual_deadline = now + WORKER_KEEP;
         // A worker that has served for `LONG_SERVICE` is kept for `EXTENSION` longer. The record has no field for that,
         // so it is inferred from the stored deadline.
@@ -237,7 +236,7 @@ impl Joins {
         // `LONG_SERVICE` ago.
         let was_written_long_ago = |worker: &WorkerRecord| worker.until + LONG_SERVICE <= usual_deadline;
         let has_served = |worker: &WorkerRecord| has_extension(worker) || was_written_long_ago(worker);
-        let is_extended = forgets_absent_workers(version) && self.workers.get(&node).is_some_and(has_served);
+        let is_extended = rules.evicts_absent_workers() && self.workers.get(&node).is_some_and(has_served);
         if is_extended { usual_deadline + EXTENSION } else { usual_deadline }
     }
 
@@ -253,14 +252,14 @@ impl Joins {
         &mut self,
         newcomer: NodeId,
         now: ClusterTime,
-        version: Version,
+        rules: Rules,
         has_session: impl Fn(NodeId) -> bool,
     ) -> Result<(), Refused> {
-        let most = max_workers(version);
+        let most = rules.max_workers();
         if self.workers.len() < most || self.workers.contains_key(&newcomer) {
             return Ok(());
         }
-        let absent = if forgets_absent_workers(version) { self.first_absent(now, has_session) } else { None };
+        let absent = if rules.evicts_absent_workers() { self.first_absent(now, has_session) } else { None };
         // If no absent worker qualifies, any removed one is forgotten.
         let Some(node) = absent.or_else(|| self.list.removed.get_min().copied()) else {
             return Err(Refused::Quota(format!(
@@ -298,24 +297,24 @@ impl Joins {
 
     /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only
     /// restarts is the last one to be evicted.
-    pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, version: Version) {
-        self.keep_until(node, self.next_deadline(node, now, version), version);
+    pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, rules: Rules) {
+        self.keep_until(node, self.next_deadline(node, now, rules), rules);
     }
 
     /// Notes that the session of a transient node has ended.
-    pub(super) fn note_departure(&mut self, node: NodeId, now: ClusterTime, version: Version) {
-        self.keep_until(node, now + TRANSIENT_KEEP, version);
+    pub(super) fn note_departure(&mut self, node: NodeId, now: ClusterTime, rules: Rules) {
+        self.keep_until(node, now + TRANSIENT_KEEP, rules);
     }
 
     /// Notes that a node has opened a session. A worker that was about to be forgotten stays.
-    pub(super) fn note_return(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+    pub(super) fn note_return(&mut self, node: NodeId, now: ClusterTime, rules: Rules) {
         if self.workers.get(&node).is_some_and(|worker| worker.until <= now + TRANSIENT_KEEP) {
-            self.keep_until(node, now + WORKER_KEEP, version);
+            self.keep_until(node, now + WORKER_KEEP, rules);
         }
     }
 
-    fn keep_until(&mut self, node: NodeId, until: ClusterTime, version: Version) {
-        let worker = self.workers.get(&node).filter(|worker| !worker.is_removed && forgets_absent_workers(version));
+    fn keep_until(&mut self, node: NodeId, until: ClusterTime, rules: Rules) {
+        let worker = self.workers.get(&node).filter(|worker| !worker.is_removed && rules.evicts_absent_workers());
         if let Some(worker) = worker.cloned() {
             self.set_worker(node, WorkerRecord { until, ..worker });
         }

@@ -1,6 +1,7 @@
 //! Tests of the bounds of the lists of join tokens and workers.
 
 use super::*;
+use crate::version::Version;
 use crate::{Calendar, bounds};
 
 const TTL: Duration = Duration::from_secs(600);
@@ -8,9 +9,9 @@ const TTL: Duration = Duration::from_secs(600);
 #[test]
 fn tokens_are_bounded() {
     let now = Calendar::default().now(ClusterTime(0));
-    for (version, most) in [(Version::V7, 1_024), (Version::V8, bounds::MAX_JOIN_TOKENS)] {
+    for (rules, most) in [(Rules::of(Version::V7), 1_024), (Rules::of(Version::NEWEST), bounds::MAX_JOIN_TOKENS)] {
         let mut joins = Joins::default();
-        let fits = (0..).take_while(|&number| joins.create(numbered_token(number), now, version).is_ok()).count();
+        let fits = (0..).take_while(|&number| joins.create(numbered_token(number), now, rules).is_ok()).count();
         assert_eq!(fits, most);
     }
 }
@@ -27,27 +28,25 @@ fn absent_workers_give_way_to_new_ones_and_a_removed_one_stays_out() {
     let has_session = |node: NodeId| node == present;
     let request = |node, token| Join { node, key: WorkerKey([1; 32]), name: String::new(), token, at: 5 };
     // Before V8, only the removed worker is evicted.
-    for (version, expected) in [(Version::V7, 4_097), (Version::V8, 10_000)] {
+    for (rules, expected) in [(Rules::of(Version::V7), 4_097), (Rules::of(Version::NEWEST), 10_000)] {
         let (mut joins, mut time, mut admitted) = (Joins::default(), ClusterTime(0), 0);
         for number in 1..=10_000 {
             time = time + Duration::from_secs(8);
             while joins.forget_one(time) {}
             let (token, now) = (numbered_token(number), Calendar::default().now(time));
-            joins.create(token, now, version).unwrap();
+            joins.create(token, now, rules).unwrap();
             let join = request(NodeId(number), Some(token.hash));
-            admitted += usize::from(joins.admit(&join, now, version, has_session).is_ok());
+            admitted += usize::from(joins.admit(&join, now, rules, has_session).is_ok());
             match number {
                 10 => joins.remove(removed, time),
-                6_000 => joins.note_absence(restarting, time, version),
+                6_000 => joins.note_absence(restarting, time, rules),
                 _ => {}
             }
         }
         assert_eq!(admitted, expected);
         assert!(joins.has(present) && joins.has(restarting) && !joins.has(removed));
         for token in [None, Some(numbered_token(removed.0).hash)] {
-            assert!(
-                joins.admit(&request(removed, token), Calendar::default().now(time), version, has_session).is_err()
-            );
+            assert!(joins.admit(&request(removed, token), Calendar::default().now(time), rules, has_session).is_err());
         }
         joins.assert_coherent();
     }

@@ -51,6 +51,7 @@ use super::image::Item;
 use super::prefix_quotas::{Ceilings, Charged, PrefixBytes};
 use super::rights::Rights;
 use super::{ClusterChange, Life, Permissions, Refused, Step};
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, Revision, SessionId};
 use crate::version::Version;
@@ -87,7 +88,7 @@ pub(super) struct WriteContext<'a> {
     pub(super) clients: &'a Clients,
     /// The primitives, for conditions of transactions.
     pub(super) rights: &'a Rights,
-    pub(super) version: Version,
+    pub(super) rules: Rules,
 }
 
 /// A key's value, with its hash.

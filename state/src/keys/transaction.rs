@@ -13,7 +13,6 @@ use super::{Keys, Savepoint, WriteContext, expected};
 use crate::bounds::{MAX_STEPS, MAX_TRANSACTION_READ, check_key, check_size};
 use crate::mutants::{Bug, is_on};
 use crate::types::Revision;
-use crate::version::Version;
 use crate::wire::MAX_VALUE;
 use crate::{ClusterChange, Condition, KeyOperation, KeyResult, Refused, Step, Transacted, Transaction};
 
@@ -92,7 +91,8 @@ impl Keys {
             Condition::Held { right, fence } => {
                 // A grant from before a restore or a recovery does not count, because the lost cluster may have
                 // replaced its holder.
-                let is_inherited = || context.version >= Version::V11 && context.rights.is_inherited(right, *fence);
+                let is_inherited =
+                    || context.rules.rejects_inherited_grants() && context.rights.is_inherited(right, *fence);
                 context.rights.is_held(right, *fence) && !is_inherited()
             }
         }

@@ -25,6 +25,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use super::Rules;
 use crate::bounds::MAX_LABELS;
 use crate::tasks::definition::once_keys::{OVERLAP, REPLAY, SCHEDULE};
 use crate::types::{SessionId, TaskId};
@@ -115,9 +116,9 @@ fn options_in(task: &TaskSpec) -> Options {
 pub(crate) fn recorded<'a>(
     task: &'a TaskSpec,
     given: Option<&PackedOptions>,
-    version: Version,
+    rules: Rules,
 ) -> (Cow<'a, TaskSpec>, PackedOptions) {
-    if version < Version::V4 {
+    if !rules.has_typed_options() {
         return (Cow::Borrowed(task), PackedOptions::default());
     }
     let given = given.cloned().unwrap_or_default();

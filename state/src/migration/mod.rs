@@ -9,12 +9,13 @@
 //! * A conversion for an old cluster drops nothing but a trace. If the old form cannot hold a fact, the client refuses.
 
 mod descriptions;
-pub(super) mod joins;
 mod labels;
+mod limits;
 mod offers;
 mod operations;
+mod rise;
+mod rules;
 mod schedules;
-pub(super) mod shards;
 pub mod shares;
 mod ticks;
 mod undo;
@@ -23,6 +24,7 @@ pub use self::descriptions::Description;
 pub use self::labels::*;
 pub use self::offers::{NodeView, Offer};
 pub(super) use self::offers::{OWN_LABELS, label_group};
+pub use self::rules::Rules;
 pub(super) use self::schedules::OldScheduleRecord;
 pub use self::ticks::{Agenda, NextTick};
 pub(super) use self::undo::{is_same_undo, undo_digest, undo_item};

@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{MAX_KIND, MAX_LABELS, MAX_OFFERED, cut};
+use crate::bounds::{MAX_KIND, MAX_LABELS, cut};
 use crate::digest::{Tag, fingerprint};
 use crate::migration::shares::Share;
 use crate::text::{from_hex, hex};
@@ -257,11 +257,6 @@ impl State {
         let oldest = oldest.or_else(|| nodes().min_by_key(|(_, it)| it.holder.offer.speaks()));
         oldest.map(|(id, session)| session.view(id, self.tasks.held_by(id))).into_iter().collect()
     }
-
-    /// Returns the greatest total size of the offers of all nodes, in bytes.
-    pub(crate) fn most_offered(&self) -> usize {
-        if self.version >= Version::V8 { MAX_OFFERED } else { MAX_OFFERED_BEFORE_V8 }
-    }
 }
 
 impl Build {
@@ -342,9 +337,6 @@ pub(crate) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a s
 /// The prefix of Tenure's own labels, with an empty value. It stands for all of them in a search, because an offer
 /// holds them as fields and not as strings.
 pub(crate) const OWN_LABELS: (&str, &str) = ("tenure.", "");
-
-/// The value of [`MAX_OFFERED`] in earlier cluster versions.
-const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
 
 /// The beginning of the name of a label that carries a numbered field.
 const FIELD_PREFIX: &str = "tenure.field ";

@@ -22,7 +22,6 @@ use super::{Ceiling, PrefixUsage};
 use crate::bounds::{MAX_LINE, cut, full};
 use crate::mutants::{Bug, is_on};
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::wire::MAX_VALUE;
 use crate::{
     LimitOperation, Operation, Refusal, Refused, RightKind, RightOperation, ScheduleOperation, State, StepAction,
@@ -165,9 +164,11 @@ impl State {
         if self.limits_excess() { self.tasks.kind_of(task) } else { None }
     }
 
-    /// Returns true if the limits of this file apply: a prefix has a quota, and the cluster version is high enough.
+    /// Returns true if the limits of this file apply, because a prefix has a quota.
     fn limits_excess(&self) -> bool {
-        !self.prefix_quotas.quotas.is_empty() && self.version >= Version::V10 && !is_on(Bug::IgnoresPrefixExcess)
+        !self.prefix_quotas.quotas.is_empty()
+            && self.rules().limits_excess_of_prefixes()
+            && !is_on(Bug::IgnoresPrefixExcess)
     }
 }
 

@@ -29,7 +29,6 @@ use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::{Answer, ClusterChange, Operation, Refusal, RefusalCode, Refused, State};
 use crate::numbered::numbered;
-use crate::version::Version;
 
 numbered! {
     /// The quota of a prefix, and how much of it is taken.
@@ -130,8 +129,7 @@ impl State {
     pub(crate) fn usage(&self) -> PrefixUsage {
         let parts: [&dyn Charged; 6] =
             [&self.tasks, &self.keys, &self.rights, &self.counters, &self.actors, &self.schedules];
-        // Before version 10, only tasks and keys count.
-        let parts = if self.version >= Version::V10 { &parts[..] } else { &parts[..2] };
+        let parts = if self.rules().charges_prefixes_fully() { &parts[..] } else { &parts[..2] };
         let quotas = self.prefix_quotas.quotas.clone();
         let taken = (0..quotas.iter().count()).map(|index| parts.iter().map(|part| part.taken_by(index)).sum());
         PrefixUsage { taken: taken.collect(), quotas }

@@ -631,7 +631,7 @@ impl Rights {
     #[inline]
     pub(super) fn assert_coherent(&self) {
         let mut fresh = Self::default();
-        fresh.shards.keeps_times = self.shards.keeps_times;
+        fresh.shards.rules = self.shards.rules;
         fresh.count_prefixes(&self.totals.by_prefix);
         // Items and claims follow their primitive in the image, so the scan pairs each part with the last primitive.
         for part in self.clone().into_items().scan(None, |right, part| {

@@ -24,7 +24,6 @@ use crate::configuration::ConfState;
 use crate::digest::{Tag, fingerprint};
 use crate::image::Item;
 use crate::types::NodeId;
-use crate::version::Version;
 use crate::{MAX_VOTERS, Refused, Roster, RosterChange, State};
 
 /// The former voters of all voting positions, and the nodes that operators have promoted.
@@ -52,8 +51,7 @@ impl State {
     /// Applies an operator's change to the roster. Refuses to promote a node whose session forbids a vote (F35 in
     /// `docs/internals/rules.md`).
     pub(crate) fn change_seats(&mut self, change: RosterChange) -> Result<(), Refused> {
-        // Older cluster versions record no former voters.
-        if self.version < Version::V8 {
+        if !self.rules().records_former_voters() {
             return self.roster.change(change);
         }
         if let RosterChange::Promote(node) = change
@@ -69,7 +67,7 @@ impl State {
     /// Records which voters replace which in this configuration. The roster must still have the previous configuration.
     pub(crate) fn pass_seats(&mut self, conf: &ConfState) {
         // A configuration with `outgoing` voters is joint, so its change is not complete yet.
-        if self.version >= Version::V8 && conf.outgoing.is_empty() {
+        if self.rules().records_former_voters() && conf.outgoing.is_empty() {
             self.former_voters.update_lines(&self.roster, conf.voters.iter().copied().collect());
         }
     }

@@ -15,7 +15,6 @@
 use std::time::Duration;
 
 use crate::bounds::MAX_NODES;
-use crate::migration::joins::has_voter_reserve;
 use crate::nodes::NodeRun;
 use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};
@@ -24,12 +23,12 @@ impl State {
     /// Refuses a session for a node's process (`run`) if its offer or its TTL is invalid, or if there is no space.
     pub(crate) fn check_node(&self, run: &NodeRun, ttl: Duration) -> Result<(), Refused> {
         // First try the ordinary limits: `MAX_NODES` sessions, and `most_offered` bytes for all offers together.
-        match self.nodes.check(run, ttl, self.most_offered()) {
-            Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {
+        match self.nodes.check(run, ttl, self.rules().max_offered()) {
+            Err(full @ Refused::Quota(_)) if self.rules().reserves_room_for_voters() => {
                 // They are exceeded, and the cluster version has the reserve. Try again with the limits raised. The
                 // limit on bytes is at least the present total, so that a restart with the same offer always fits.
                 let halves = self.reserve_halves(run);
-                let offered_bytes_max = (self.most_offered() + halves * HALF_BYTES).max(self.nodes.offered());
+                let offered_bytes_max = (self.rules().max_offered() + halves * HALF_BYTES).max(self.nodes.offered());
                 self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, offered_bytes_max).or(Err(full))
             }
             checked => checked,

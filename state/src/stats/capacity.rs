@@ -115,7 +115,7 @@ impl State {
             Resource::Sessions.at(self.clients.sessions().len() as u64, MAX_SESSIONS as u64),
             Resource::HostedSessions.at(hosted.max().unwrap_or(0) as u64, MAX_HOSTED as u64),
         ]);
-        all.extend(self.nodes.capacities(self.most_offered()));
+        all.extend(self.nodes.capacities(self.rules().max_offered()));
         all
     }
 }

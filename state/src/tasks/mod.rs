@@ -80,18 +80,17 @@ pub use self::views::kinds::KindView;
 pub use self::views::outcome::TaskOutcome;
 pub use self::views::search::{TaskFilter, TaskRange, TaskSearch};
 use super::{Summary, earliest};
+use crate::migration::Rules;
 use crate::prefix_quotas::PrefixBytes;
 use crate::table::Table;
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 
 /// All tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tasks {
     records: Records,
     queues: Queues,
-    /// The cluster version, on which some rules depend.
-    version: Version,
+    rules: Rules,
     /// The quotas of prefixes, which decide whose dead tasks are evicted first.
     prefix_quotas: PrefixBytes,
     /// The tasks that the current entry has finished, for the task history.
@@ -188,23 +187,10 @@ impl Tasks {
         self.records.counts().cancelled + self.archive.count(TaskStage::Cancelled)
     }
 
-    /// Adopts the rules of a cluster version that has just begun, and converts the stored data to them.
-    pub(super) fn begin_version(&mut self, version: Version) {
-        let earlier = std::mem::replace(&mut self.version, version);
-        if earlier == Version::V8 && version > Version::V8 {
-            // Version 9 links each dead task to its replay. The existing replays are found by their idempotency keys.
-            self.link_marked_replays();
-        }
-        if earlier < Version::V10 {
-            // From version 10 on, the sizes in `attachments` count against the quotas of prefixes.
-            self.weigh_all_attachments();
-        }
-        if earlier == Version::V10 && version > Version::V10 {
-            // From version 11 on, a record does not expire while a failed undo task may still read its steps.
-            self.keep_undone_values();
-        }
-        // The size that is counted for a record depends on the version, so all sizes are computed again.
-        self.weigh_for(version);
-        self.permits.begin_version(version);
+    /// Adopts the rules of a cluster version, and recomputes the sizes and indexes that depend on them.
+    pub(crate) fn adopt(&mut self, rules: Rules) {
+        self.rules = rules;
+        self.weigh_for(rules);
+        self.permits.adopt(rules);
     }
 }

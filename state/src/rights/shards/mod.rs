@@ -39,6 +39,7 @@ use crate::bounds::{
 };
 use crate::digest::Tag;
 use crate::image::Item;
+use crate::migration::Rules;
 use crate::sorting::CollectTree as _;
 use crate::table::{Row, Table};
 use crate::types::{Fence, Revision, SessionId};
@@ -54,8 +55,7 @@ pub(crate) struct Shards {
     revocations: Table<Revocations>,
     /// The further fencing tokens that holders have taken with [`ShardAction::NextToken`], by set and grant.
     later_tokens: Table<LaterTokens>,
-    /// True if the version of the cluster has the times of revocations.
-    pub(super) keeps_times: bool,
+    pub(super) rules: Rules,
 }
 
 impl Shards {

@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{SetId, SetPurpose, ShardSet, Shards};
 use crate::digest::Tag;
+use crate::migration::Rules;
 use crate::sorting::CollectTree as _;
 use crate::table::Row;
 use crate::types::{ClusterTime, Fence, SessionId};
-use crate::version::Version;
 
 /// The shards of a set that were revoked long ago, and that their holders have not released.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -45,8 +45,8 @@ pub(crate) struct Revocations(Arc<BTreeMap<Fence, ClusterTime>>);
 
 impl Shards {
     /// Adopts the rules of a cluster version that has just begun.
-    pub(crate) fn begin_version(&mut self, version: Version, now: ClusterTime) {
-        self.keeps_times = version >= Version::V8;
+    pub(crate) fn adopt(&mut self, rules: Rules, now: ClusterTime) {
+        self.rules = rules;
         for (id, set) in self.sets.clone().into_rows() {
             self.note_revocations(&id, &set, now);
         }
@@ -57,7 +57,7 @@ impl Shards {
         let known = self.revocations.remove(id);
         let time = |fence| known.as_ref().and_then(|known| known.0.get(&fence).copied()).unwrap_or(now);
         let times: BTreeMap<_, _> = set.revoked().map(|fence| (fence, time(fence))).collect_tree();
-        if self.keeps_times && !times.is_empty() {
+        if self.rules.times_revocations() && !times.is_empty() {
             self.revocations.insert(id, Revocations(times.into()));
         }
     }

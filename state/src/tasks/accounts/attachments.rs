@@ -14,7 +14,6 @@ use crate::digest::Tag;
 use crate::table::Row;
 use crate::tasks::Tasks;
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// The size of the attachments of one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -55,13 +54,13 @@ impl Tasks {
 
     /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore_attachments(&mut self, id: TaskId, bytes: u64) -> bool {
-        let kind = self.kind_of(id).filter(|_| self.version >= Version::V10 && u32::try_from(bytes).is_ok());
+        let kind = self.kind_of(id).filter(|_| self.rules.charges_prefixes_fully() && u32::try_from(bytes).is_ok());
         kind.is_some_and(|kind| self.attachments.insert(&id, AttachmentSize { kind: kind.into(), bytes }).is_none())
     }
 
     /// Returns true if the rows must be maintained: a prefix has a quota, or rows are left from one that had.
     fn counts_attachments(&self) -> bool {
-        self.version >= Version::V10 && !(self.records.by_prefix().is_empty() && self.attachments.is_empty())
+        self.rules.charges_prefixes_fully() && !(self.records.by_prefix().is_empty() && self.attachments.is_empty())
     }
 }
 

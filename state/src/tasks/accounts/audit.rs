@@ -9,7 +9,7 @@ impl Tasks {
     #[inline]
     pub fn assert_coherent(&self) {
         self.records.assert_copies_are_current();
-        let mut fresh = Self { version: self.version, permits: self.permits.without_tasks(), ..Self::default() };
+        let mut fresh = Self { rules: self.rules, permits: self.permits.without_tasks(), ..Self::default() };
         fresh.records.weigh(self.records.sizes().weights);
         fresh.count_prefixes(self.records.by_prefix());
         fresh.set_prefix_quotas(self.prefix_quotas.clone());

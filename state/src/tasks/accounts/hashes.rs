@@ -2,7 +2,6 @@
 
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::Tasks;
-use crate::version::Version;
 
 impl Tasks {
     /// Returns the hash of all records.
@@ -31,10 +30,9 @@ impl Tasks {
 
     /// Returns the hash by which a restored cluster is compared with its backup. It leaves out the parts that a restore
     /// may change: the offset between cluster time and the date, the marks on steps that the lost cluster may have run,
-    /// and the links from tasks to their replays (`lineages`). Before version 4 the offset stays in, because those
-    /// backups include it in their hash.
+    /// and the links from tasks to their replays (`lineages`).
     pub(crate) fn lasting_digest(&self) -> u64 {
-        let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
+        let date = if self.rules.dates_entries() { self.plans.date_digest() } else { 0 };
         self.digest()
             .wrapping_sub(date)
             .wrapping_sub(self.in_doubt.succession_digest())

@@ -8,7 +8,6 @@
 
 use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
 use crate::tasks::{Submission, Tasks};
-use crate::version::Version;
 use crate::{PackedOptions, Refused, TaskDefinition, TaskSpec};
 
 impl Tasks {
@@ -55,9 +54,8 @@ impl Charged for Tasks {
 
     /// Returns the bytes that tasks use under one prefix. `index` is its position among the prefixes with a quota.
     fn taken_by(&self, index: usize) -> u64 {
-        // Limits count from cluster version 10 on, and the memory of archived tasks from version 11 on.
-        let limits = if self.version >= Version::V10 { self.permits.taken_by(index) } else { 0 };
-        let archived = if self.version >= Version::V11 { self.archive.taken_by(index) } else { 0 };
+        let limits = if self.rules.charges_prefixes_fully() { self.permits.taken_by(index) } else { 0 };
+        let archived = if self.rules.separates_teams() { self.archive.taken_by(index) } else { 0 };
         // Attachments are the data outside a task's record, such as its steps and its checkpoint.
         let attachments_and_uploads = self.attachments.taken_by(index) + self.uploads.taken_by(index);
         // The last term is for results that their submitters have acknowledged, but that still wait for the archive.

@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 
 use crate::PackedOptions;
 use crate::bounds::{MAX_BACKLOG, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, TASK_BYTES};
+use crate::migration::Rules;
 use crate::tasks::records::stored_task::Weights;
 use crate::tasks::{Submission, TaskSpec, Tasks};
-use crate::version::Version;
 
 impl Tasks {
     /// Returns true if these tasks and plans fit into the backlog. Tasks whose idempotency key is recorded already need
@@ -112,8 +112,8 @@ impl Tasks {
     }
 
     /// Recomputes the sizes of all records by the rules of a cluster version.
-    pub(crate) fn weigh_for(&mut self, version: Version) {
-        self.records.weigh(Weights::of(version));
+    pub(crate) fn weigh_for(&mut self, rules: Rules) {
+        self.records.weigh(Weights::of(rules));
     }
 }
 

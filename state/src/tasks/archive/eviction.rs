@@ -41,7 +41,6 @@ use crate::prefix_quotas::PrefixBytes;
 use crate::tasks::features::reports::Notes;
 use crate::tasks::{Record, Removal, Tasks};
 use crate::types::{Attempt, ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Refused, TaskStage};
 
 /// The facts from the rest of the state on which eviction depends.
@@ -104,8 +103,8 @@ impl Tasks {
         self.archive.catalog.edit_head(|head| head.sweep = sweep);
 
         let room = self.room_for_finished(pressure);
-        // From version 11 on, each prefix with a quota (a team) gets its own bundles.
-        let teams = if self.version >= Version::V11 { &self.prefix_quotas } else { &PrefixBytes::default() };
+        // Each prefix with a quota (a team) gets its own bundles.
+        let teams = if self.rules.separates_teams() { &self.prefix_quotas } else { &PrefixBytes::default() };
         self.archive.catalog.admit(std::mem::take(&mut self.archive.leaving), room, teams, pressure.now);
     }
 
@@ -201,7 +200,7 @@ impl Tasks {
             TaskStage::Done => true,
             // A cancelled task that can still be replayed, such as a cancelled replay, stays in memory like a dead
             // task.
-            TaskStage::Cancelled => !stored.record().is_replayable(self.version),
+            TaskStage::Cancelled => !stored.record().is_replayable(self.rules),
             _ => false,
         };
         is_final && self.may_remove(task, Removal::Archive)

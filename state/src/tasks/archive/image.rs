@@ -19,7 +19,6 @@ use crate::bounds::MAX_KIND;
 use crate::image::Item;
 use crate::tasks::Tasks;
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// A record of the archive in a snapshot image. Only the variant `Children` never appears there on its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +66,7 @@ impl Tasks {
                 let had_no_head = catalog.head == Head::default();
                 catalog.edit_head(|stored| *stored = head);
                 // Both fields are counters of bundles.
-                had_no_head && self.version >= Version::V10 && head.next_bundle.max(head.sealed) <= COUNTER_MAX
+                had_no_head && self.rules.has_archive() && head.next_bundle.max(head.sealed) <= COUNTER_MAX
             }
             ArchiveItem::Bundle(bundle) => {
                 // `has_removed` is true for a number that was assigned and is not in the table. During a restore, that
@@ -111,7 +110,7 @@ impl Tasks {
             ArchiveItem::Leftover(prefix, leftover) => {
                 // `get` finds the prefix that covers a name, which must be exactly this one.
                 let has_quota = self.prefix_quotas.get(&prefix).is_some_and(|(found, _)| found == prefix);
-                self.version >= Version::V11 && has_quota && self.archive.leftovers.insert(&prefix, leftover).is_none()
+                self.rules.separates_teams() && has_quota && self.archive.leftovers.insert(&prefix, leftover).is_none()
             }
         }
     }

@@ -47,7 +47,6 @@ use crate::prefix_quotas::{Charged, PrefixBytes};
 use crate::table::Table;
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{State, TaskStage, earliest};
 
 /// The archive, as far as the replicated state knows it.
@@ -151,8 +150,7 @@ impl State {
     }
 
     pub(crate) fn archive_stats(&self) -> ArchiveStats {
-        // From version 11 on, this reports the size of the dead tasks that are retained for a replay.
-        let dead_task_bytes = if self.version >= Version::V11 { self.tasks.retained_bytes() } else { 0 };
+        let dead_task_bytes = self.tasks.retained_bytes();
         ArchiveStats { memory_bytes: self.tasks.archive.bytes(), dead_task_bytes, ..self.catalog().stats(self.time) }
     }
 }

@@ -32,7 +32,6 @@ use crate::prefix_quotas::{Ceiling, Charged as _};
 use crate::table::Row;
 use crate::tasks::{Submission, Tasks};
 use crate::types::ClusterTime;
-use crate::version::Version;
 
 /// The results of a team that its last sweep could not archive, because something in memory still needed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +79,7 @@ impl Tasks {
         let catalog = &self.archive.catalog;
         // Compare the team's bytes in the archive with a multiple of its quota.
         let has_room = catalog.disk_by_prefix.at(index) < self.prefix_quotas.at(index).saturating_mul(DISK_QUOTAS);
-        self.version >= Version::V11 && catalog.is_on() && has_room
+        self.rules.separates_teams() && catalog.is_on() && has_room
     }
 
     /// Returns the bytes that a team is charged for its acknowledged results that wait for the archive. They cannot be
@@ -97,7 +96,7 @@ impl Tasks {
     /// Returns true if memory is so short that this idempotency key of an acknowledged task expires early: the cluster
     /// is half full, or tasks take half of the quota of the key's team.
     pub(super) fn lacks_room_for_key(&self, key: &str, pressure: Pressure) -> bool {
-        let team = self.prefix_quotas.index_of(key).filter(|_| self.version >= Version::V11);
+        let team = self.prefix_quotas.index_of(key).filter(|_| self.rules.separates_teams());
         self.is_half_full(pressure) || team.is_some_and(|index| self.taken_by(index) > self.prefix_quotas.at(index) / 2)
     }
 

@@ -26,9 +26,9 @@ use crate::bounds::{MAX_EFFECTS, NO_ROOM_FOR_RESULT, Quota, check_key};
 use crate::clients::Clients;
 use crate::counters::Counters;
 use crate::keys::{Keys, WriteContext};
+use crate::migration::Rules;
 use crate::prefix_quotas::Ceilings;
 use crate::rights::Rights;
-use crate::version::Version;
 use crate::wire::MAX_VALUE;
 use crate::{Delete, Expect, Put, Refused, Step};
 
@@ -141,9 +141,9 @@ impl Metadata<'_> {
             // The size that all keys together may reach. Only the cluster's quota applies here (`Ceilings::NONE`),
             // because the task was already accepted and must be able to finish.
             let limit = self.quota.left(self.others + counters.bytes());
-            // Any version will do: it only matters for the conditions of transactions, and effects have no conditions.
-            let (clients, rights, version) = (self.clients, self.rights, Version::FIRST);
-            let context = WriteContext { time: step.time, limit, ceilings: Ceilings::NONE, clients, rights, version };
+            // The rules only matter for the conditions of transactions, and effects have no conditions.
+            let (clients, rights, rules) = (self.clients, self.rights, Rules::default());
+            let context = WriteContext { time: step.time, limit, ceilings: Ceilings::NONE, clients, rights, rules };
             match effect {
                 TaskEffect::Put { key, value } => {
                     keys.require_unowned(key)?;

@@ -19,7 +19,6 @@ use crate::image::Item;
 use crate::table::{Row, Table};
 use crate::tasks::{Removal, Tasks};
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{Answer, Refused, State};
 
 /// All erased tasks.
@@ -62,9 +61,9 @@ impl Tasks {
     }
 
     /// Returns true if an attempt of a task is being undone. Such a task is not erased yet, because its undo task
-    /// has its data. Before cluster version 10, this does not delay the erasure.
+    /// has its data.
     fn awaits_undo(&self, id: TaskId) -> bool {
-        self.version >= Version::V10 && self.undo.task_of(id).is_some()
+        self.rules.erases_after_undo() && self.undo.task_of(id).is_some()
     }
 
     /// Adds a range from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.

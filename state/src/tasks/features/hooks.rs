@@ -23,7 +23,6 @@ use crate::tasks::definition::hook::ERROR_MAX;
 use crate::tasks::views::survey::VISITED_MAX;
 use crate::tasks::{InDoubtMark, Record, Tasks};
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{
     Delivery, Depth, FailureNotice, Hook, Options, State, Step, TaskDefinition, TaskDetails, TaskPart, TaskPlan,
     TaskStage, TaskState,
@@ -77,7 +76,7 @@ impl Tasks {
 
     /// Returns a notice about one task, to which the caller adds the schedule or the job.
     pub(crate) fn notice_of(&self, dead: TaskId) -> FailureNotice {
-        let may_read = self.version >= Version::V9;
+        let may_read = self.rules.lets_hooks_read();
         let notice = FailureNotice { task: Some(dead), failed: 1, total: 1, may_read, ..FailureNotice::new() };
         match self.state(dead) {
             Some(TaskState::Failed { message, .. }) => {
@@ -95,7 +94,7 @@ impl Tasks {
         let submitter = notice.task.and_then(|task| self.submitter_of(task));
         let options = Options { hook_for: Some(Box::new(notice)), submitter, ..options.clone() };
         let task = self.record(spec, (*plan != TaskPlan::default()).then_some(plan), Some(&options.into()), step).task;
-        if self.version >= Version::V9 {
+        if self.rules.lets_hooks_read() {
             // Hooks have a depth of their own, by which the master recognises them and places them out of turn.
             self.deepen(task, Depth::HOOK, step);
             if let Some(dead) = dead {

@@ -36,7 +36,6 @@ use crate::mutants::{Bug, is_on};
 use crate::table::{Row, Table};
 use crate::tasks::{Record, Tasks};
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// The links between tasks, and the keys by which users find them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -152,7 +151,7 @@ impl Tasks {
     /// Adds a link. Returns false if it is invalid or a duplicate.
     pub(in crate::tasks) fn add_successor(&mut self, old: TaskId, next: Successor) -> bool {
         let is_new = self.lineages.successor(old).is_none() && !self.lineages.predecessors.contains_key(&next.task);
-        let is_sound = self.version >= Version::V9
+        let is_sound = self.rules.links_replays()
             && is_new
             && old < next.task
             && next.task <= self.records.last_id()
@@ -182,10 +181,9 @@ impl Tasks {
         let holder = self.records.once_keys().get(key).filter(|task| self.records.contains_key(*task));
 
         // Usually, the tasks with an alias belong to the holder's lineage, so following that lineage finds the newest
-        // task. Before cluster version 10, an alias therefore counts only if no task holds the key. That version adds
-        // signal-with-start (W24), whose task may be younger than the holder without being its successor. So both
-        // lineages are followed, and the newest task wins.
-        let alias = aliased().filter(|_| holder.is_none() || self.version >= Version::V10);
+        // task. But the task of a signal-with-start (W24) may be younger than the holder without being its successor.
+        // So both lineages are followed, and the newest task wins.
+        let alias = aliased().filter(|_| holder.is_none() || self.rules.follows_aliases());
         holder.into_iter().chain(alias).filter_map(|task| self.lineages.on_from(*task).last()).max()
     }
 }

@@ -40,7 +40,6 @@ use crate::image::Item;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId, UnixTime};
-use crate::version::Version;
 use crate::{Refused, Step, TaskLimits, TaskSpec, TaskStage};
 
 /// A point in time, as a client names it.
@@ -376,8 +375,8 @@ impl Tasks {
 
     /// Returns the size that the plans of new tasks count for, in bytes.
     pub(in crate::tasks) fn plans_weight(&self, specs: &[TaskSpec], plans: &BTreeMap<u32, TaskPlan>) -> u64 {
-        // From cluster version 8 on, each dependency also has a pin, which counts as much as the dependency itself.
-        let pin_bytes = if self.version >= Version::V8 { NEED_BYTES } else { 0 };
+        // Each dependency also has a pin, which counts as much as the dependency itself.
+        let pin_bytes = if self.rules.pins_dependencies() { NEED_BYTES } else { 0 };
         self.fresh_plans(specs, plans).map(|plan| plan.weight() + pin_bytes * plan.after.len() as u64).sum()
     }
 
@@ -402,7 +401,7 @@ impl Tasks {
         if conditions.start.is_some() || conditions.deadline.is_some() || !after.is_empty() {
             self.add_plan(id, conditions, &after);
         }
-        if self.version >= Version::V8 && !is_on(Bug::PinsNothing) {
+        if self.rules.pins_dependencies() && !is_on(Bug::PinsNothing) {
             for task in after {
                 self.pin(id, task);
                 // If the needed task is archived already, its bundle in the archive must not be removed either.

@@ -62,7 +62,6 @@ use crate::tasks::Tasks;
 use crate::tasks::definition::check_survival;
 use crate::tasks::definition::once_keys::{overlap_key, schedule_key};
 use crate::types::{ClusterTime, TaskId, UnixTime};
-use crate::version::Version;
 use crate::{
     Answer, Hook, Pauses, Refusal, RefusalCode, Refused, Submitted, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
     UploadHash,
@@ -422,7 +421,7 @@ impl ScheduleRecord {
         // The idempotency key is made from the name and the tick, so a tick never creates two tasks.
         let once_key = (!is_on(Bug::TicksTwice)).then(|| schedule_key(name, date));
         let mut task = self.schedule.task(name, once_key, after);
-        task.options.planned_at = (submitter.tasks.version >= Version::V8).then_some(date);
+        task.options.planned_at = submitter.tasks.rules.names_schedule_of_run().then_some(date);
         let submitted = submitter.submit(name, task)?;
         self.last_task = Some(submitted.task);
         Ok(Some(submitted))
@@ -431,7 +430,7 @@ impl ScheduleRecord {
 
 impl TickSubmitter<'_, '_> {
     fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
-        task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
+        task.options.schedule = self.tasks.rules.names_schedule_of_run().then(|| schedule.to_owned());
         // Check the quota of the task's prefix. `submit_one` then checks the quota of the cluster.
         self.tasks.check_ceiling(&task, self.ceilings)?;
         self.tasks.submit_one(task, None, self.pauses, (&mut self.room, &mut self.share), self.step)

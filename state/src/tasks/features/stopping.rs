@@ -28,7 +28,6 @@ use crate::image::Item;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, SessionId, TaskId};
-use crate::version::Version;
 use crate::{Assigned, ClusterChange, ReleaseCause, Step};
 
 /// An attempt that must stop.
@@ -140,7 +139,7 @@ impl Tasks {
         not_before: ClusterTime,
         step: &mut Step<'_>,
     ) -> bool {
-        if process == ProcessStatus::Over || self.version < Version::V4 || is_on(Bug::FreesBeforeTheStop) {
+        if process == ProcessStatus::Over || !self.rules.awaits_stops() || is_on(Bug::FreesBeforeTheStop) {
             return false;
         }
         let Assigned { number, fence, node, session, .. } = grant;
@@ -195,7 +194,7 @@ impl Tasks {
 
         // Only the record of a finished task expires. Such a task now does the work that the stop has delayed.
         if let Some(end) = record.expires_at() {
-            let is_replayable = record.is_replayable(self.version);
+            let is_replayable = record.is_replayable(self.rules);
             // Update the counts of its job, and free its permits.
             self.follow_member(id);
             self.close(id, end, is_replayable);

@@ -20,7 +20,6 @@ use crate::image::Item;
 use crate::table::{Row, Table};
 use crate::tasks::Tasks;
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// The unmet dependencies of one dead task: the tasks that it still waited for when it ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +88,7 @@ impl UnmetNeeds {
 impl Tasks {
     /// Records the tasks that an ending task still waits for, if there are any.
     pub(in crate::tasks) fn keep_unmet(&mut self, id: TaskId) {
-        let plan = self.plans.view(id).filter(|plan| !plan.after.is_empty() && self.version >= Version::V4);
+        let plan = self.plans.view(id).filter(|plan| !plan.after.is_empty() && self.rules.keeps_unmet_dependencies());
         if let Some(PlanView { after, any_end, .. }) = plan {
             self.unmet.insert(id, Unmet { after, any_end });
         }

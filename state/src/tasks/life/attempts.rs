@@ -38,7 +38,6 @@ use crate::tasks::features::undo::UNDO_PAUSE;
 use crate::tasks::records::record::{AttemptVerdict, Record, kept_line, kept_text};
 use crate::tasks::{InDoubtMark, Tasks};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
-use crate::version::Version;
 use crate::wire::MAX_VALUE;
 use crate::{
     Answer, Assigned, ClusterChange, Delivery, GpuSet, HistoryEvent, KindDefaults, Options, Outcome, Refused,
@@ -309,7 +308,7 @@ impl Tasks {
                     }
                     // The result cannot be stored, but the task is paused instead of failed. A failure would undo the
                     // steps of work that has succeeded (W10).
-                    Err(why) if may_pause && self.version >= Version::V9 => {
+                    Err(why) if may_pause && self.rules.pauses_at_refused_results() => {
                         return self.suspend(id, grant, &Suspension::Pause(StepPause::at_result(&why)), metadata, step);
                     }
                     Err(why) => (kept_text(&why), false, Bytes::new()),
@@ -391,7 +390,7 @@ impl Tasks {
                 let message = format!("its worker died in {deaths} attempts");
                 let state = TaskState::Failed { message, output: Bytes::new(), at };
                 // A task that seems to kill its workers fails even if it has retries left.
-                if is_poisonous(deaths, self.version) {
+                if is_poisonous(deaths, self.rules) {
                     return self.end(id, Some(grant), state, ender, step);
                 }
                 self.fail(id, grant, true, state, ender, step);
@@ -457,9 +456,8 @@ impl Tasks {
     ) {
         let (has_result, is_dead) = (matches!(state, TaskState::Done { .. }), state.stage().is_dead());
         let by_worker = ender == Ender::Worker;
-        // Cluster version 3 never uses `self.stopping`, because its workers do not confirm that an attempt has stopped.
-        // Instead, the first undo task of a revoked attempt is delayed by a fixed time.
-        let needs_fixed_pause = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+        // If workers do not confirm their stops, the first undo task of a revoked attempt is delayed by a fixed time.
+        let needs_fixed_pause = !self.rules.awaits_stops() && !by_worker && !matches!(state, TaskState::Lost { .. });
         let undo_pause = if needs_fixed_pause { UNDO_PAUSE } else { Duration::ZERO };
 
         if let Some(grant) = grant {

@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use crate::tasks::Tasks;
 use crate::tasks::features::stopping::ProcessStatus;
 use crate::types::{NodeId, SessionId, TaskId};
-use crate::version::Version;
 use crate::{Assigned, HistoryEvent, Options, Outcome, ReleaseCause, State, Step};
 
 /// The record that a worker has declined a task.
@@ -89,7 +88,7 @@ impl Tasks {
     /// Records that a worker's attempt has paused a task, as a decline with `could_run`. The next attempt then prefers
     /// another worker, which may have the code that the task needs.
     pub(in crate::tasks) fn pass_on_after_pause(&mut self, id: TaskId, grant: Assigned) {
-        if self.version < Version::V11 {
+        if !self.rules.passes_on_paused_tasks() {
             return;
         }
         // The grant of an external worker names only the node through which the worker has fetched the task.

@@ -16,7 +16,6 @@ use crate::tasks::archive::Pressure;
 use crate::tasks::records::prefixes::RecordsByPrefix;
 use crate::tasks::{Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Options, TaskStage};
 
 impl Tasks {
@@ -52,7 +51,7 @@ impl Tasks {
     /// Acknowledged results are evicted once half of the quota is in use, but the records of dead tasks only at three
     /// quarters. So a flood of results does not displace last night's failures.
     pub fn next_to_evict(&self, quota: Quota, other_bytes: u64) -> Option<TaskId> {
-        if self.version >= Version::V11 && !self.prefix_quotas.is_empty() {
+        if self.rules.separates_teams() && !self.prefix_quotas.is_empty() {
             return self.next_to_evict_by_team(quota, other_bytes);
         }
         // Without teams, there is one queue of acknowledged results and one of retained records. `next_acknowledged`
@@ -134,11 +133,11 @@ impl Tasks {
     /// Returns true if a record stays beyond its retention period: the task can be replayed, the replay of another task
     /// needs its outcome, or it has finished without receiving queued signals, which is reported to operators.
     fn may_retain_for_replay(&self, record: &Record) -> bool {
-        let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
+        let awaits_replay = record.options.job().is_none() && record.is_replayable(self.rules);
         let is_needed = awaits_replay
             || self.is_needed_by_dead_follower(record.id())
             || self.is_kept_for_undelivered_signals(record.id());
-        self.version >= Version::V9
+        self.rules.retains_for_replays()
             && is_needed
             && !record.options.is_retained_for_replay()
             && record.has_default_keep()

@@ -13,10 +13,10 @@
 //! counting against the task (D56).
 
 use crate::bounds::MAX_DEATHS;
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{Fence, TaskId};
-use crate::version::Version;
 use crate::{ClusterChange, HistoryEvent, ReleaseCause, Step};
 
 /// The loss of an attempt that may have begun.
@@ -73,9 +73,8 @@ impl Tasks {
 }
 
 /// Returns true if a task fails after this many worker deaths, whatever retries it has left.
-pub(super) fn is_poisonous(deaths: u32, version: Version) -> bool {
-    // Before cluster version 9, the task fails at the first death that is not free.
-    deaths >= if version < Version::V9 { MAX_DEATHS } else { POISON_DEATHS }
+pub(super) fn is_poisonous(deaths: u32, rules: Rules) -> bool {
+    deaths >= if rules.retries_after_deaths() { POISON_DEATHS } else { MAX_DEATHS }
 }
 
 /// The number of the first attempt whose loss at an external worker counts as a failure.

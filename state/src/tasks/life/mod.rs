@@ -80,7 +80,7 @@ impl Tasks {
         // Change the state. The closure sees the changed record and the old state, before the record is packed again.
         // `end` is the time at which the record expires, which only a finished task has.
         let stage = state.stage();
-        let (end, is_replayable) = self.records.set_state(id, state, self.version, |record, old| {
+        let (end, is_replayable) = self.records.set_state(id, state, self.rules, |record, old| {
             self.queues.leave(record, old);
             if old.stage() == TaskStage::Assigned || stage.is_final() {
                 self.reports.end_attempt(id, stage);
@@ -92,7 +92,7 @@ impl Tasks {
                 // A finished task needs no operator's decision after a restore or a recovery.
                 self.in_doubt.clear_task_marks(id, &record.spec().kind);
             }
-            (record.expires_at(), record.is_replayable(self.version))
+            (record.expires_at(), record.is_replayable(self.rules))
         });
         // If the task is a member of a job, update the counts of that job.
         self.follow_member(id);

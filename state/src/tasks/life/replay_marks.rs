@@ -1,7 +1,7 @@
-//! The bookkeeping of replays up to cluster version 8. Later versions store a link from a dead task to its *successor*,
-//! the task that replays it.
+//! The bookkeeping of replays in old log entries, before `Rules::links_replays`. That rule links a dead task to its
+//! *successor*, the task that replays it.
 //!
-//! In those versions, the only sign that t42 was replayed is another task with the idempotency key `KIND/replay/t42`.
+//! Without it, the only sign that t42 was replayed is another task with the idempotency key `KIND/replay/t42`.
 //! That key is the *mark*. The record of the replay must therefore outlast the record of the dead task, or t42 could be
 //! replayed twice.
 
@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::tasks::definition::once_keys::REPLAY;
 use crate::tasks::{Removal, Tasks};
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{TaskDefinition, TaskStage, replay_key};
 
 impl Tasks {
@@ -34,7 +33,7 @@ impl Tasks {
     /// and could still be replayed, the new task gets the idempotency key that marks `old` as replayed, so that the
     /// work does not run a second time.
     pub(in crate::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
-        if self.version >= Version::V9 || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
+        if self.rules.links_replays() || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
             return;
         }
         let key = replay_key(&next.spec.kind, old);
@@ -53,8 +52,8 @@ impl Tasks {
         Some(keep)
     }
 
-    /// Converts the marks into links to successors, when version 9 begins. Visits all idempotency keys.
-    pub(in crate::tasks) fn link_marked_replays(&mut self) {
+    /// Converts the marks into links to successors. Visits all idempotency keys.
+    pub(crate) fn link_marked_replays(&mut self) {
         for (key, id) in self.records.once_keys().clone() {
             if let Some(dead) = key.rsplit_once(REPLAY).and_then(|(kind, _)| self.named_by_replay(kind, &key)) {
                 self.link(dead, id);
@@ -62,8 +61,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the dead task that the task `id` replays. Returns `None` from version 9 on, which needs no marks.
+    /// Returns the dead task that the task `id` replays. Returns `None` if replays are linked.
     fn dead_task_marked_by(&self, id: TaskId) -> Option<TaskId> {
-        self.records.get(&id).filter(|_| self.version < Version::V9)?.record().options().replay_of
+        self.records.get(&id).filter(|_| !self.rules.links_replays())?.record().options().replay_of
     }
 }

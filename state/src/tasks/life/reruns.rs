@@ -14,12 +14,12 @@
 use std::time::Duration;
 
 use crate::answer::require;
+use crate::migration::Rules;
 use crate::migration::replayed_task;
 use crate::tasks::Tasks;
 use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::records::record::Record;
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{
     Depth, Options, PackedOptions, RefusalCode, Refused, Resumed, Step, TaskChanges, TaskDefinition, TaskPlan,
     TaskSpec, TaskStage, replay_key,
@@ -44,9 +44,9 @@ impl Options {
 
 impl Record {
     /// Returns true if the task can be replayed, so that the state keeps its limits and the tasks that it waited for.
-    pub(in crate::tasks) fn is_replayable(&self, version: Version) -> bool {
+    pub(in crate::tasks) fn is_replayable(&self, rules: Rules) -> bool {
         match self.state().stage() {
-            TaskStage::Cancelled => version >= Version::V8 && self.options().is_replayable_if_cancelled(),
+            TaskStage::Cancelled => rules.replays_cancelled_tasks() && self.options().is_replayable_if_cancelled(),
             stage => stage.is_dead(),
         }
     }
@@ -55,12 +55,12 @@ impl Record {
 impl Tasks {
     /// Returns true if a task has a record, and can be replayed.
     pub(in crate::tasks) fn is_replayable(&self, task: TaskId) -> bool {
-        self.records.get(&task).is_some_and(|stored| stored.record().is_replayable(self.version))
+        self.records.get(&task).is_some_and(|stored| stored.record().is_replayable(self.rules))
     }
 
     /// Returns the task that a new task replays, if it has a record.
     pub(in crate::tasks) fn replayed_by(&self, spec: &TaskSpec) -> Option<TaskId> {
-        let dead = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|_| self.version >= Version::V8)?;
+        let dead = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|_| self.rules.recognises_replays())?;
         // Any client can name a task in a key. So the new task must also have the same kind and input (`has_work_of`),
         // which only a client that may use that kind can submit.
         self.records.get(&dead)?.record().has_work_of(spec).then_some(dead)
@@ -105,10 +105,10 @@ impl Tasks {
     /// job.
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
-        if self.version >= Version::V9 {
+        if self.rules.links_replays() {
             options.origin = Some(Box::new(self.origin_of(old)));
         } else if spec.once_key.is_some() {
-            // Up to version 8, the record of a replay is the only sign that its dead task was replayed. Suppose that
+            // Without links, the record of a replay is the only sign that its dead task was replayed. Suppose that
             // `old` is a replay that an operator has *purged*, which cancels it and sets its retention period to zero.
             // Its record would expire immediately, and the sign would be lost. So `revive_purged` gives it the
             // retention period of its dead task, and the new task gets that period, too.

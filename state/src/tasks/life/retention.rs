@@ -14,7 +14,6 @@
 use crate::TaskStage;
 use crate::tasks::{Record, Tasks};
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// A reason why the record of a finished task is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,14 +106,14 @@ impl Tasks {
             RetentionReason::DeadFollower => self.is_needed_by_dead_follower(id),
             RetentionReason::ReplayMark => self.marks_replay(id),
             RetentionReason::UndoneValue => self.awaits_undo_replay(id),
-            RetentionReason::SignalIds => self.version >= Version::V11 && self.workflows.has_signal_ids(id),
+            RetentionReason::SignalIds => self.rules.retains_for_signals() && self.workflows.has_signal_ids(id),
             RetentionReason::Undelivered => self.is_kept_for_undelivered_signals(id),
         })
     }
 
     /// Returns true if the record of a task stays for the report about its undelivered signals.
     pub(super) fn is_kept_for_undelivered_signals(&self, id: TaskId) -> bool {
-        self.version >= Version::V11 && self.workflows.has_undelivered(id)
+        self.rules.retains_for_signals() && self.workflows.has_undelivered(id)
     }
 
     /// Returns true if a dead task has waited for this one, and this one is done or was replayed. The replay of that
@@ -123,7 +122,7 @@ impl Tasks {
         // `lineages` links a task to its replay, and `unmet` has the unmet dependencies of the tasks that can be
         // replayed.
         let is_done_or_replayed = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
-        self.version >= Version::V9 && self.unmet.names(id) && is_done_or_replayed()
+        self.rules.retains_for_replays() && self.unmet.names(id) && is_done_or_replayed()
     }
 
     /// Removes the record of a finished task with its rows in all tables, unless a retention reason prevents it.

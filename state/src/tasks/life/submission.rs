@@ -174,7 +174,7 @@ impl Tasks {
             return Submitted { task, fresh: false };
         }
         // Older clients encode some options in labels or in the idempotency key. These become proper options here.
-        let (spec, options) = migration::recorded(spec, options, self.version);
+        let (spec, options) = migration::recorded(spec, options, self.rules);
         let task = match replayed {
             Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),
             None => self.record_first(&spec, plan, options, step),

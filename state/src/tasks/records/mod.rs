@@ -39,8 +39,8 @@ use self::recent::RecentRecords;
 use self::record::Record;
 use self::stored_task::{StoredTask, Weights};
 use crate::digest::Sum;
+use crate::migration::Rules;
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{PackedOptions, Refused, TaskState};
 
 /// All records. It is read like a map.
@@ -168,7 +168,7 @@ impl Records {
         &mut self,
         id: TaskId,
         state: TaskState,
-        version: Version,
+        rules: Rules,
         on_changed: impl FnOnce(&Record, &TaskState) -> T,
     ) -> T {
         // Take the record's old weight out of the sums.
@@ -180,7 +180,7 @@ impl Records {
         self.counts.attempts += u64::from(matches!(state, TaskState::Assigned { .. }));
         self.counts.results_recorded += u64::from(matches!(state, TaskState::Done { .. }));
         let record = stored.live_mut().expect("a task that has ended stays as it is");
-        let old = record.set_state(state, version);
+        let old = record.set_state(state, rules);
         record.seal(&mut self.digest);
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);

@@ -35,10 +35,10 @@ use serde::{Deserialize, Serialize};
 use crate::access::EXEC;
 use crate::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, STANDARD_KEEP, TASK_BYTES, cut};
 use crate::digest::{Sum, Tag, fingerprint};
+use crate::migration::Rules;
 use crate::tasks::definition::policy::AttemptPolicy;
 use crate::tasks::features::runners::Runners;
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
-use crate::version::Version;
 use crate::wire::MAX_VALUE;
 use crate::{
     Assigned, FailureHistory, HistoryEvent, HistoryLine, LiveTask, Options, PackedOptions, QueuePosition, Requirements,
@@ -132,9 +132,9 @@ impl Record {
     }
 
     /// Sets the state of the task and returns the previous one.
-    pub(in crate::tasks) fn set_state(&mut self, state: TaskState, version: Version) -> TaskState {
+    pub(in crate::tasks) fn set_state(&mut self, state: TaskState, rules: Rules) -> TaskState {
         if matches!(state, TaskState::Done { .. }) && self.options.job().is_none() {
-            if self.spec.kind == EXEC && version >= Version::V9 {
+            if self.spec.kind == EXEC && rules.keeps_start_of_commands() {
                 self.keep_input_start();
             }
             // The input of a successful task is never needed again. The input of a failed task is kept, because the

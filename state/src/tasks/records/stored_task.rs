@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use super::record::{Record, spec_weight};
 use crate::bounds::{MAX_PACKED, PACKED_BYTES, QUEUED_BYTES};
-use crate::version::Version;
+use crate::migration::Rules;
 use crate::wire;
 use crate::{PackedOptions, TaskSpec, TaskStage};
 
@@ -50,9 +50,9 @@ pub(in crate::tasks) enum Weights {
 }
 
 impl Weights {
-    /// Returns the rules of a cluster version.
-    pub(in crate::tasks) fn of(version: Version) -> Self {
-        if version < Version::V3 { Self::First } else { Self::Current }
+    /// Returns the weights that apply under these rules.
+    pub(in crate::tasks) fn of(rules: Rules) -> Self {
+        if rules.weighs_encoded_records() { Self::Current } else { Self::First }
     }
 
     /// Returns the size that a new task counts for, in bytes. It is an upper bound of what its record will count for.

@@ -6,7 +6,7 @@
 //!
 //! A query chooses a `TaskPart`, which decides which of the large or costly fields are filled in. A task *sleeps* while
 //! it has no attempt and waits for the end of a step. A *member* is a task of a job. An attempt is *live* while it has
-//! its grant. Each check of `self.version` leaves out a field that older cluster versions do not have.
+//! its grant.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,6 @@ use crate::tasks::{
     LimitWait, PlanView, Progress, Runner, StoppingAttempt, TaskDefinition, TaskStage, TaskView, Tasks,
 };
 use crate::types::{Attempt, ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Options, StepPause, StepRecord};
 
 numbered! {
@@ -192,7 +191,7 @@ impl Tasks {
             // chain.
             let is_repetition =
                 definition.options.replay_of.is_some() || self.lineages.back_from(task).nth(1).is_some();
-            if is_repetition && self.version >= Version::V9 {
+            if is_repetition {
                 definition.options.origin = Some(Box::new(self.origin_of(task)));
             }
         }
@@ -203,13 +202,12 @@ impl Tasks {
         details.replay = self.successor_of(&record);
         details.progress = progress;
         details.warning = notes.warning.filter(|_| stage == TaskStage::Done);
-        details.failure = self.failure_of(task).filter(|_| self.version >= Version::V10);
+        details.failure = self.failure_of(task);
         details.awaits = notes.awaits;
         details.job_limit = self.jobs.reached_limit(task);
         details.is_job_paused = self.jobs.pauses(task);
         details.awaited_jobs = self.jobs.awaited_names(task);
-        details.line =
-            record.options.job().filter(|_| self.version >= Version::V10).and_then(|job| self.jobs.line_of(job));
+        details.line = record.options.job().and_then(|job| self.jobs.line_of(job));
         details.is_acknowledged = self.acknowledged.may_evict(task, stage);
         // A task is pinned while a task that depends on it needs its result.
         details.is_delivered = notes.is_delivered && !self.pins.has(task);
@@ -217,7 +215,7 @@ impl Tasks {
         self.add_step_details(&mut details);
 
         // Add the facts that only some parts have.
-        if matches!(part, TaskPart::Row | TaskPart::View) && self.version >= Version::V9 {
+        if matches!(part, TaskPart::Row | TaskPart::View) {
             details.input_start = kept_input_start.or_else(|| record.input_start());
             details.has_children = self.workflows.has_children(task);
             details.is_cleanup = matches!(stage, TaskStage::Pending | TaskStage::Assigned) && self.is_cleanup(task);
@@ -229,9 +227,7 @@ impl Tasks {
             TaskPart::View => {
                 details.view = Some(record.view());
                 details.lingers_until = self.retained_until(&record);
-                if self.version >= Version::V9 {
-                    details.dead_followers = self.dead_followers(task);
-                }
+                details.dead_followers = self.dead_followers(task);
                 details.plan = self.plan_of(task);
                 details.unmet = self.unmet_of(task);
                 details.limit_wait = self.limit_wait(task, now);

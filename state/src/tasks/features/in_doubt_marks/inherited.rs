@@ -24,7 +24,6 @@ use super::{InDoubtMark, InDoubtMarks};
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::Tasks;
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{Delivery, PackedOptions, TaskSpec};
 
 impl InDoubtMarks {
@@ -45,9 +44,9 @@ impl InDoubtMarks {
 
 impl Tasks {
     /// Returns true if any task may still run a step, so that a restore must put the steps in doubt. Even a task that
-    /// has finished without a result counts, because it may be replayed. Cluster versions before 8 have no steps.
+    /// has finished without a result counts, because it may be replayed.
     pub(crate) fn may_take_steps(&self) -> bool {
-        self.version >= Version::V8 && self.records.counts().done < self.records.len() as u64
+        self.rules.has_steps() && self.records.counts().done < self.records.len() as u64
     }
 
     /// Puts the steps of all present tasks in doubt.

@@ -38,9 +38,7 @@ impl Tasks {
     /// Returns true if the task has ended, and a replay or a retry of its job could run it again.
     pub(in crate::tasks) fn is_repeatable(&self, task: TaskId) -> bool {
         let ended = self.records.get(&task).filter(|stored| stored.stage().is_final());
-        ended
-            .map(|stored| stored.record())
-            .is_some_and(|it| it.is_replayable(self.version) || it.options.job().is_some())
+        ended.map(|stored| stored.record()).is_some_and(|it| it.is_replayable(self.rules) || it.options.job().is_some())
     }
 
     /// Marks the tasks in the list as delivered, which means that a client has saved their outputs. Ignores tasks that

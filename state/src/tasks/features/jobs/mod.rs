@@ -107,7 +107,7 @@ impl Tasks {
     ) -> Result<Answer, Refused> {
         let id = match (self.jobs.find(job), action) {
             (Err(Refused::NotFound), JobAction::Open(new)) if job.id.is_none() => {
-                self.jobs.create(&job.name, new, self.version, allowance, step)?
+                self.jobs.create(&job.name, new, self.rules, allowance, step)?
             }
             (found, _) => found?,
         };

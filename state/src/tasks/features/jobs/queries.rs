@@ -18,7 +18,6 @@ use crate::numbered::Numbered as _;
 use crate::tasks::Tasks;
 use crate::tasks::definition::header_bytes;
 use crate::types::{JobId, TaskId};
-use crate::version::Version;
 use crate::{Refused, TaskStage, TaskState};
 
 impl Tasks {
@@ -72,17 +71,16 @@ impl Tasks {
         let record = self.record_of_member(key);
         // The notes are the facts that are stored beside the task's record, such as its worker's warning.
         let notes = self.reports.notes_of(record.id());
-        // The summary is a short description of the member, which may be its whole input. The checks of the version
-        // below leave out the fields that older clusters do not know.
+        // The summary is a short description of the member, which may be its whole input.
         let summary = self.jobs.members[&key].summary.to_string();
         let mut member = MemberView {
-            summary_is_input: self.version >= Version::V9 && record.spec().payload == summary,
+            summary_is_input: record.spec().payload == summary,
             summary,
             source: self.jobs.members[&key].source.as_deref().cloned(),
             warning: notes.warning.filter(|_| record.state().stage() == TaskStage::Done),
             cancelled_output: notes.output.filter(|_| with_output),
             is_delivered: notes.is_delivered,
-            failure: self.failure_of(record.id()).filter(|_| self.version >= Version::V10),
+            failure: self.failure_of(record.id()).filter(|_| self.rules.replies_with_failure_causes()),
             ..MemberView::new(key.1, record.view())
         };
 

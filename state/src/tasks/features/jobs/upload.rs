@@ -23,6 +23,7 @@ use std::sync::Arc;
 use super::records::{Job, MEMBER_BYTES, Member, MemberKey, MemberPhase, RESULT_BYTES, Status};
 use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
 use crate::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, QuotaShare, check_size, cut};
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::prefix_quotas::{Ceiling, Ceilings};
@@ -30,7 +31,6 @@ use crate::sorting::CollectTree as _;
 use crate::tasks::Tasks;
 use crate::tokens::Tokens;
 use crate::types::JobId;
-use crate::version::Version;
 use crate::{ChildKey, Pauses, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition};
 
 /// The limits from the rest of the state that decide how much a job may add.
@@ -75,7 +75,7 @@ impl Jobs {
         &mut self,
         name: &str,
         new: &NewJob,
-        version: Version,
+        rules: Rules,
         allowance: Allowance<'_>,
         step: &mut Step<'_>,
     ) -> Result<JobId, Refused> {
@@ -99,9 +99,9 @@ impl Jobs {
         // The job is refused unless all the members that it announces would fit.
         let mut reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
         self.check_room(reserve.saturating_add(job.bytes()), allowance)?;
-        if version >= Version::V9 && !is_on(Bug::ReservesAllRoom) {
+        if rules.halves_job_reserves() && !is_on(Bug::ReservesAllRoom) {
             // The members may never be sent, so a job reserves at most half of what would stay free after subtracting
-            // the other reserves. Older cluster versions reserve the whole amount.
+            // the other reserves.
             reserve = reserve.min(allowance.free().saturating_sub(job.bytes() + self.sizes.reserved) / 2);
         }
         let id = JobId(step.grant().0);

@@ -22,7 +22,6 @@ use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name}
 use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_PER_COMMAND, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, NodeId, Revision, TaskId};
-use crate::version::Version;
 use crate::{ClusterChange, Refused, Requirements, Step, TaskStage, WorkerOffer};
 
 impl Tasks {
@@ -73,8 +72,11 @@ impl Tasks {
     /// Gives permits to the first tasks in line, and adds these tasks to the queues of the master. Takes permits back
     /// from tasks that must not keep them. Each call handles at most `tasks_max` tasks.
     pub(crate) fn admit(&mut self, tasks_max: usize, step: &mut Step<'_>) {
-        let tasks_max =
-            if self.version < Version::V4 { MAX_EXPIRED_PER_COMMAND } else { tasks_max.min(MAX_EXPIRED_PER_COMMAND) };
+        let tasks_max = if self.rules.paces_admissions() {
+            tasks_max.min(MAX_EXPIRED_PER_COMMAND)
+        } else {
+            MAX_EXPIRED_PER_COMMAND
+        };
         for _ in 0..tasks_max {
             // Each round does one thing. Events that are due come first, such as the end of a rate's window. Then
             // permits are taken back (`recall_next`) or given out. Last comes a *stalled* task, which needs several
@@ -121,8 +123,8 @@ impl Tasks {
         if limits.is_empty() {
             return;
         }
-        // `seat` is the task's position in the lines of its limits. Tasks of earlier cluster versions have none.
-        let seat = (self.version >= Version::V4).then(|| PermitSeat::first(priority));
+        // `seat` is the task's position in the lines of its limits.
+        let seat = self.rules.orders_lines_by_tenant().then(|| PermitSeat::first(priority));
         self.add_limited(id, LimitedTask::new(limits, priority), seat);
     }
 

@@ -94,10 +94,10 @@ use super::Limit;
 use crate::bounds::LIMIT_BYTES;
 use crate::digest::Sum;
 use crate::image::Item;
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::prefix_quotas::{Charged, PrefixBytes};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 
 /// All limits, and the tasks that name them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,7 +137,7 @@ pub(in crate::tasks) struct Permits {
     lanes: Lanes,
     standby: Standby,
     claims: LimitClaims,
-    version: Version,
+    rules: Rules,
     /// The size of the unfinished tasks, in bytes.
     backlog: u64,
     /// The size of the limits and the finished tasks, in bytes.
@@ -163,14 +163,13 @@ impl Charged for Permits {
 
 impl Permits {
     /// Switches to the rules of a cluster version, and rebuilds the indexes that depend on it.
-    pub(in crate::tasks) fn begin_version(&mut self, version: Version) {
-        self.version = version;
-        // The version decides at which count of starts a rate is treated as used up.
+    pub(in crate::tasks) fn adopt(&mut self, rules: Rules) {
+        self.rules = rules;
+        // The rules decide at which count of starts a rate is treated as used up.
         let window_ends =
-            self.accounts.iter().filter_map(|(name, it)| Some((it.awaited_window_end(version)?, name.clone())));
+            self.accounts.iter().filter_map(|(name, it)| Some((it.awaited_window_end(rules)?, name.clone())));
         self.used_up = window_ends.collect();
-        if version >= Version::V4 {
-            // From this version on, a task gets no permits while no worker can run it.
+        if rules.admits_for_workers() {
             self.follow_offers();
         }
     }
@@ -504,12 +503,12 @@ impl Permits {
         let known = self.accounts.remove_with_key(name);
         let (name, mut account) = known.unwrap_or_else(|| (name.clone(), LimitAccount::default()));
         self.digest.remove(account.digest(&name));
-        if let Some(end) = account.awaited_window_end(self.version) {
+        if let Some(end) = account.awaited_window_end(self.rules) {
             self.used_up.remove(&(end, name.clone()));
         }
         change(&mut account);
         self.digest.add(account.digest(&name));
-        if let Some(end) = account.awaited_window_end(self.version) {
+        if let Some(end) = account.awaited_window_end(self.rules) {
             self.used_up.insert((end, name.clone()));
         }
         if account != LimitAccount::default() {

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{ScheduleRecord, Schedules, TickSubmitter};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 
 /// The reason why a date (a scheduled time) of a schedule submitted no task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -54,7 +53,7 @@ pub(crate) struct LastSkip {
 
 impl ScheduleRecord {
     pub(super) fn note_skip(&mut self, reason: SkipReason, submitter: &TickSubmitter<'_, '_>) {
-        if submitter.tasks.version >= Version::V7 {
+        if submitter.tasks.rules.records_last_skips() {
             self.last_skip = Some(LastSkip { at: submitter.step.time, reason, after: self.last_task });
         }
     }

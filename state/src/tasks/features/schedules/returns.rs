@@ -17,9 +17,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::{AHEAD_MS, DueDates, LATE_MS, NextDate, ScheduleRecord, Schedules, Timing};
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::types::UnixTime;
-use crate::version::Version;
 
 /// The wall-clock time of the leader, and the rules by which it computes further dates.
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ pub(crate) struct LeaderClock {
     pub(crate) now: UnixTime,
     /// The function that computes the next tick of a cron expression.
     pub(crate) cron: NextDate,
-    pub(crate) version: Version,
+    pub(crate) rules: Rules,
 }
 
 /// The thresholds for the returns of one schedule.
@@ -85,7 +85,7 @@ impl LeaderClock {
 
     fn tolerance(self, timing: &Timing) -> Tolerance {
         match timing {
-            Timing::Every(interval) if self.version >= Version::V9 && !is_on(Bug::IntervalStaysAhead) => {
+            Timing::Every(interval) if self.rules.returns_intervals() && !is_on(Bug::IntervalStaysAhead) => {
                 // With a tolerance below half the interval, a small step back just after a daily run would repeat that
                 // run immediately.
                 let half_ms = u64::try_from(interval.as_millis() / 2).unwrap_or(u64::MAX);

@@ -22,7 +22,6 @@ use super::{DueDates, ScheduleRecord};
 use crate::nodes::NodeRun;
 use crate::tasks::views::survey::VISITED_MAX;
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{ClusterChange, FailureNotice, State, TaskStage};
 
 impl State {
@@ -57,7 +56,7 @@ impl State {
     /// Submits the hook of a schedule if its unfinished run has no worker, and that was not reported yet.
     fn review_run(&mut self, name: &str, changes: &mut Vec<ClusterChange>) {
         let record = &self.schedules.records[name];
-        if self.version < Version::V9 || record.schedule.on_failure.is_none() || record.is_paused {
+        if !self.rules().reports_unserved_runs() || record.schedule.on_failure.is_none() || record.is_paused {
             return;
         }
         // `runs.unserved` is the last run that was reported.

@@ -19,7 +19,6 @@ use crate::bounds::{MAX_KIND, cut};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{Fence, JobId, TaskId};
-use crate::version::Version;
 use crate::{JobTask, Options, Parent, RefusalCode, Refused, Step};
 
 impl Tasks {
@@ -156,10 +155,12 @@ impl Tasks {
         self.workflows.awaited_by(id).filter_map(|stored| self.jobs.first_unfinished((stored.open_job()?, 1)))
     }
 
-    /// Returns the parent of a task that has ended. Its job usually names the parent. But since cluster version 11, a
-    /// child whose undo task has failed can outlast its job, and its own record is then used (W27).
+    /// Returns the parent of a task that has ended. Its job usually names the parent. But a child whose undo task has
+    /// failed can outlast its job, and its own record is then used (W27).
     pub(in crate::tasks) fn parent_of_dead(&self, id: TaskId) -> Option<TaskId> {
-        self.jobs.parent_of(id).or_else(|| self.path_to_root(id).nth(1).filter(|_| self.version >= Version::V11))
+        self.jobs
+            .parent_of(id)
+            .or_else(|| self.path_to_root(id).nth(1).filter(|_| self.rules.retains_for_failed_undos()))
     }
 
     /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.

@@ -38,7 +38,6 @@ use crate::bounds::MAX_EXPIRED_PER_COMMAND;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, JobId, TaskId};
-use crate::version::Version;
 
 impl Tasks {
     /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
@@ -133,9 +132,9 @@ impl Tasks {
         // A failure of the undo task would leave the work of the step in place (W10). So `undoes_step` makes the worker
         // pause the task if it cannot read the input, and `is_patient` makes the task retry for hours.
         undo.options.undoes_step = true;
-        undo.options.is_patient = self.version >= Version::V9;
+        undo.options.is_patient = self.rules.has_patient_undo_tasks();
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
-        undo.options.undone_step = (self.version >= Version::V10).then(undone);
+        undo.options.undone_step = self.rules.names_undone_steps().then(undone);
         // The closing task gets no further attempt, and the undo task starts without a delay.
         let undo_task = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), context);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(undo_task));
@@ -165,7 +164,7 @@ impl Tasks {
 
     /// Returns true if a failed undo task, or its replay, may still read the value of a step of this task (W27).
     pub(in crate::tasks) fn awaits_undo_replay(&self, id: TaskId) -> bool {
-        if self.version < Version::V11 || self.workflows.failed_undos.is_empty() {
+        if !self.rules.retains_for_failed_undos() || self.workflows.failed_undos.is_empty() {
             return false;
         }
         // Every name sorts after the empty one, so this visits all steps of the task.
@@ -209,14 +208,14 @@ impl Tasks {
 
     /// Lets the record of a task expire, if no failed undo task needs it any more.
     pub(in crate::tasks) fn review_undone(&mut self, undone: Option<TaskId>) {
-        if let Some(id) = undone.filter(|_| self.version >= Version::V11) {
+        if let Some(id) = undone.filter(|_| self.rules.retains_for_failed_undos()) {
             self.settle(id);
         }
     }
 
     /// Stops the expiry of the records whose steps a failed undo task may still read. It is called when cluster version
     /// 11 begins, which introduces that rule.
-    pub(in crate::tasks) fn keep_undone_values(&mut self) {
+    pub(crate) fn keep_undone_values(&mut self) {
         for (task, _) in self.workflows.failed_undos.clone().values() {
             self.settle(*task);
         }

@@ -33,7 +33,6 @@ use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{RefusalCode, Refused, Step};
 
 /// A candidate: an event that can end a wait.
@@ -82,8 +81,7 @@ impl Tasks {
         now: ClusterTime,
     ) -> Result<(), Refused> {
         let is_open_race = wait.open_sources().next().is_some() && !self.is_due(&wait, now);
-        // Before cluster version 10, a race keeps its first sources.
-        if self.version < Version::V10 || !is_open_race || of.is_empty() || wait.record.of == of {
+        if !self.rules.revises_races() || !is_open_race || of.is_empty() || wait.record.of == of {
             return Ok(());
         }
         wait.record.of = of.to_vec();
@@ -98,9 +96,10 @@ impl Tasks {
     /// Wakes a task that has received a new signal while it waits for another one, because newly deployed code may
     /// accept the new signal in that wait.
     pub(super) fn wake_for_signal(&mut self, task: TaskId, step: &mut Step<'_>) {
-        // A task that waits in a race is woken since cluster version 10, and one in a plain wait since version 11.
-        let first_version = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
-        let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= first_version(wait);
+        let (wakes_plain, wakes_races) = (self.rules.forwards_plain_signals(), self.rules.revises_races());
+        let wakes = |wait: &StepRecord| {
+            wait.kind == StepKind::Signal && if wait.of.is_empty() { wakes_plain } else { wakes_races }
+        };
         let wait = self.workflows.awaited_by(task).find(|stored| wakes(&stored.record)).cloned();
         if let Some(wait) = wait {
             self.wake(task, &wait.record.name, step);

@@ -36,7 +36,6 @@ use super::{NewChildren, StepChildren, StepKind, StepRecord};
 use crate::answer::require;
 use crate::tasks::Tasks;
 use crate::types::{JobId, TaskId};
-use crate::version::Version;
 use crate::{Options, RefusalCode, Refused, Step, TaskDefinition, TaskSpec, TaskStage, TaskState};
 
 /// The job with the former children of a step, and the task that has submitted them.
@@ -46,10 +45,12 @@ impl Tasks {
     /// Returns the children with which the replay of `dead` can continue this step, in case the replay does not keep
     /// the step's outcome. If `dead` is itself a replay that still borrows former children, it passes those on.
     pub(super) fn children_to_continue(&self, dead: TaskId, step: &StepRecord) -> Option<Former> {
-        // Children are continued only since cluster version 11, and only if the step has no undo task.
+        // Children are continued only if the step has no undo task.
         let own_children = || step.children.as_ref().map(|children| (children.job, dead));
-        let former =
-            step.former_children.or_else(own_children).filter(|_| self.version >= Version::V11 && !step.has_undo);
+        let former = step
+            .former_children
+            .or_else(own_children)
+            .filter(|_| self.rules.replays_continue_children() && !step.has_undo);
         former.filter(|(job, _)| step.kind == StepKind::Children && self.jobs.owner(*job) == Some(dead))
     }
 

@@ -23,7 +23,6 @@ use super::{StepPage, StepQuery, StepRecord, Workflows};
 use crate::Refused;
 use crate::tasks::Tasks;
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// The ended steps that a worker has read. The default stands for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -51,7 +50,7 @@ impl Tasks {
     /// Gives a step the next number, if an attempt has reached it, it has ended, and it has no number.
     pub(super) fn assign_end_order(&mut self, task: TaskId, name: &str) {
         let is_due = |step: &StepRecord| step.end_order == 0 && step.began.is_some() && step.outcome.is_some();
-        if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
+        if self.rules.orders_ends_of_steps() && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
             let next = self.workflows.last_end(task).saturating_add(1);
             self.workflows.edit(task, name, |stored| stored.record.end_order = next);
             // If the step is a wait for a signal, it has just taken one, but the handler has not seen it yet. Record

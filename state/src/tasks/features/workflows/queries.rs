@@ -23,7 +23,6 @@ use crate::bounds::{MAX_PAGE, Quota, fitting_page};
 use crate::tasks::Tasks;
 use crate::tasks::views::survey::VISITED_MAX;
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{Capacity, Refused, Resource, State, TaskDetails};
 
 /// Some steps of a task, in the order of their names.
@@ -138,7 +137,7 @@ impl Tasks {
             ..stored.record.clone()
         };
         // If an ended step has exactly one child, and that child is small, the response includes it with its result.
-        if with_value && record.outcome.is_some() && self.version >= Version::V9 {
+        if with_value && record.outcome.is_some() && self.rules.replies_with_only_child() {
             let single = record.children.as_ref().filter(|children| children.total == 1);
             record.only_child = single.and_then(|it| self.first_member(it.job, MAX_INLINE_CHILD)).map(Box::new);
         }

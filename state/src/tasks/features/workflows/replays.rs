@@ -50,7 +50,6 @@ use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 use crate::tasks::{Record, Tasks};
 use crate::types::{JobId, TaskId};
-use crate::version::Version;
 use crate::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
 
 /// The first task in a chain of replays. The *keys* of their steps, which are the idempotency keys that the steps pass
@@ -74,10 +73,11 @@ impl Resumed {
 impl Tasks {
     /// Checks the step from which an operator wants a replay to run again. An attempt must have reached that step.
     pub(in crate::tasks) fn check_first_step(&self, original: TaskId, name: &str) -> Result<(), Refused> {
-        // Before cluster version 10, a replay inherits no steps at all if one was undone, so it cannot begin at a step.
-        let is_possible = self.version >= Version::V10 || !self.workflows.has_undoable_steps(original);
+        let is_possible = self.rules.replays_keep_steps_before_undone() || !self.workflows.has_undoable_steps(original);
         require(is_possible, RefusalCode::REPLAYED_UNDONE, original.0)?;
-        let counts = |step: &StepRecord| step.began.is_some() || (self.version >= Version::V11 && step.was_reached());
+        let counts = |step: &StepRecord| {
+            step.began.is_some() || (self.rules.replays_reopen_interrupted_steps() && step.was_reached())
+        };
         let is_reached = self.workflows.step(original, name).is_some_and(|stored| counts(&stored.record));
         require(is_reached, RefusalCode::REPLAYED_STEP, original.0)
     }
@@ -105,7 +105,7 @@ impl Tasks {
     /// This and the next function predict a replay in which no step is chosen to run again or to be kept. That is the
     /// meaning of the arguments `|_| false` and `&[]` of `kept_steps`.
     pub(super) fn continued_by_replay(&self, task: TaskId) -> BTreeMap<String, JobId> {
-        if self.version < Version::V11 || !self.workflows.has_steps(task) || !self.has_failed(task) {
+        if !self.workflows.has_steps(task) || !self.has_failed(task) {
             return BTreeMap::new();
         }
         let steps = self.kept_steps(&self.records[&task].record(), |_| false, &[]).into_iter();
@@ -114,7 +114,7 @@ impl Tasks {
 
     /// Returns the names of the failed steps of a task whose outcomes its replay does not inherit.
     pub(super) fn failures_discarded_by_replay(&self, task: TaskId) -> BTreeSet<String> {
-        if self.version < Version::V11 || !self.workflows.has_steps(task) || !self.has_failed(task) {
+        if !self.workflows.has_steps(task) || !self.has_failed(task) {
             return BTreeSet::new();
         }
         let failures = self.workflows.steps_after(task, "").filter(|stored| stored.record.is_failure());
@@ -140,9 +140,7 @@ impl Tasks {
             steps.filter(|stored| stored.record.has_undo).map(|stored| stored.record.position()).min();
 
         move |step| {
-            // Before cluster version 10, a replay inherits no steps at all if one was undone.
-            let follows_undone =
-                first_undone_position.is_some_and(|first| step.position() > first || self.version < Version::V10);
+            let follows_undone = first_undone_position.is_some_and(|first| step.position() > first);
 
             // The first case is a step without a value that may have done its work all the same (*in doubt*):
             // * Its tries have failed in a way that allows a retry, such as a timeout.
@@ -194,7 +192,10 @@ impl Tasks {
         let original = self.records[&from].record();
         let has_undone_steps = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
         let stage = original.state().stage();
-        if (has_undone_steps && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
+        if (has_undone_steps && !self.rules.replays_keep_steps_before_undone())
+            || !stage.is_final()
+            || stage == TaskStage::Done
+        {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
 
@@ -205,7 +206,7 @@ impl Tasks {
         let key_round = if has_undone_steps { 0 } else { key_round };
         // `restarts` counts how often the workflow has restarted with a new input. The work before the last restart is
         // final, so the replay keeps the count even if later steps were undone.
-        let restarts = if has_undone_steps && self.version < Version::V11 { 0 } else { restarts };
+        let restarts = if has_undone_steps && !self.rules.replays_keep_restarts() { 0 } else { restarts };
         // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
         // so other systems do not mistake the repetition of undone work for a duplicate.
         let resumes = (!has_undone_steps).then(|| Box::new(Resumed::of(&original)));
@@ -251,7 +252,7 @@ impl Tasks {
     ///
     /// The failure is the first one that the last attempt has blamed, or whose children the operator continues.
     fn mark_steps_after_failure(&self, original: &Record, also_kept: &[String], inherited: &mut [StoredStep]) {
-        if self.version < Version::V11 {
+        if !self.rules.replays_mark_steps_after_failures() {
             return;
         }
         let is_named = |step: &StepRecord| step.kind == StepKind::Children && also_kept.contains(&step.name);
@@ -282,7 +283,7 @@ impl Tasks {
         self.workflows.inbox.copy(from, to, returned);
         // The replay becomes the newest task of its key, so it must also recognise duplicates of the signals that later
         // tasks with that key have received.
-        if self.version >= Version::V11
+        if self.rules.replays_merge_signal_ids()
             && let Some(later) = self.later_task_of_key(from)
         {
             let held = self.workflows.steps_after(to, "").filter_map(|stored| stored.record.queued_as).collect();
@@ -325,7 +326,7 @@ impl Tasks {
         }
 
         // Pass 2. Each remaining step keeps its outcome, is reopened, or is dropped.
-        let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
+        let keeps_decisions = self.rules.replays_keep_decisions() && !is_on(Bug::ReplaysDecisions);
         // A *decision* is a step after whose outcome the task continued, and which the last attempt has not blamed for
         // its failure. An example is the error of `pay_by_card`, after which the code chose `send_invoice`.
         let is_decision = |step: &StepRecord| {
@@ -353,7 +354,8 @@ impl Tasks {
         steps.retain_mut(|StoredStep { record: step, .. }| {
             let is_outcome_kept = keeps_outcome(step);
             let former_children = self.children_to_continue(original.id(), step).filter(|_| !is_outcome_kept);
-            let is_interrupted = self.version >= Version::V11 && step.is_interrupted() && !step.has_undo;
+            let is_interrupted =
+                self.rules.replays_reopen_interrupted_steps() && step.is_interrupted() && !step.has_undo;
             let is_reopened = former_children.is_some() || is_interrupted;
             if is_reopened {
                 let after_failure_of = step.after_failure_of.take();
@@ -397,7 +399,7 @@ impl Tasks {
         ended: &BTreeSet<String>,
         is_handled: impl Fn(&StepRecord) -> bool,
     ) -> BTreeSet<String> {
-        if self.version < Version::V11 {
+        if !self.rules.replays_decide_races_again() {
             return BTreeSet::new();
         }
         let find = |name: &String| self.workflows.step(original, name).map(|stored| &stored.record);
@@ -435,9 +437,8 @@ impl Tasks {
             // The start time of a step that was first stored at its end is only an estimate. So a step also counts as
             // followed if a later step has returned a value after it.
             let is_followed = step.ended <= last_begin || step.end_order < last_value_order;
-            // A step without a start time, such as an early signal, always counts. Before cluster version 10, it is
-            // enough that any later step has begun.
-            if step.began.is_none() || (last_begin.is_some() && (is_followed || self.version < Version::V10)) {
+            // A step without a start time, such as an early signal, always counts.
+            if step.began.is_none() || (last_begin.is_some() && (is_followed || !self.rules.orders_ends_of_steps())) {
                 numbers.insert(step.number);
             }
             last_begin = last_begin.max(step.began);

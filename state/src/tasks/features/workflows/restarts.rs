@@ -39,7 +39,6 @@ use crate::tasks::Tasks;
 use crate::tasks::definition::header_bytes;
 use crate::tasks::features::effects::Metadata;
 use crate::types::TaskId;
-use crate::version::Version;
 use crate::{LiveTask, Options, RefusalCode, Refused, Step};
 
 /// The input and the headers of the present round of a task.
@@ -59,9 +58,9 @@ impl Tasks {
         metadata: &mut Metadata<'_>,
         step: &mut Step<'_>,
     ) -> Result<(), StepPause> {
-        // The reason for the pause is stored, so its text must be the same in all releases that speak a version.
+        // The reason for the pause is stored, so its text is a part of the rules.
         if self.check_new_input(id, &restart.input).is_err() {
-            return Err(StepPause::at_restart(if self.version >= Version::V10 {
+            return Err(StepPause::at_restart(if self.rules.replaces_inputs_of_members() {
                 "a command must keep its input"
             } else {
                 "a child, a member of a job and a command must keep their input"
@@ -121,7 +120,7 @@ impl Tasks {
     /// Gives the later attempts of a task this input, and these headers if there are any.
     pub(super) fn replace_input(&mut self, id: TaskId, input: Bytes, headers: Option<BTreeMap<String, String>>) {
         // The record of a job's member keeps its first input, so the new one is stored separately.
-        if self.version >= Version::V10 && self.records[&id].record().options.job().is_some() {
+        if self.rules.replaces_inputs_of_members() && self.records[&id].record().options.job().is_some() {
             let known = self.round_input(id);
             let next = RoundInput { input, headers: headers.unwrap_or_else(|| known.headers.clone()) };
             if next != known {
@@ -141,11 +140,10 @@ impl Tasks {
     }
 
     /// Refuses another input for a task that runs a shell command (the kind `EXEC`). Its input is the command, which
-    /// only an operator may choose, whereas any submitter may change the input of a paused task. Before version 10,
-    /// also refuses one for a member of a job.
+    /// only an operator may choose, whereas any submitter may change the input of a paused task.
     pub(super) fn check_new_input(&self, id: TaskId, input: &Bytes) -> Result<(), Refused> {
         let (record, is_same) = (self.records[&id].record(), self.round_input(id).input == *input);
-        let may_change = self.version >= Version::V10 || record.options.job().is_none();
+        let may_change = self.rules.replaces_inputs_of_members() || record.options.job().is_none();
         // `require` refuses with the code unless its condition holds. The zero is a detail that these codes do not use.
         require(is_same || may_change, RefusalCode::MEMBER_INPUT, 0)?;
         require(is_same || record.spec().kind != EXEC, RefusalCode::UNFIT_REMEDY, 0)

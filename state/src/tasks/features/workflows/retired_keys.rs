@@ -37,7 +37,6 @@ use crate::table::{Row, Table};
 use crate::tasks::definition::once_keys::is_drawn_key;
 use crate::tasks::{Record, Tasks};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Options, PackedOptions, TaskSpec, TaskStage};
 
 /// All retired keys, by their hashes.
@@ -103,8 +102,7 @@ impl Tasks {
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
         // Only a task that has steps, or that continues the line of an earlier task, can have work to undo.
         let has_line = root.options.has_steps() || root.options.resumes().is_some();
-        // Cluster versions before 9 retire no keys.
-        if !has_line || self.version < Version::V9 {
+        if !has_line || !self.rules.retires_undone_keys() {
             return;
         }
         // `Resumed::of` names the first task of the root's line, and its idempotency key. Without a key, there is

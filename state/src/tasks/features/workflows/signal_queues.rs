@@ -37,7 +37,6 @@ use crate::digest::Tag;
 use crate::table::{Row, Table};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{RefusalCode, Refused, Step};
 
 /// The queues of all tasks.
@@ -116,9 +115,9 @@ impl Tasks {
     /// Returns the last task that has taken over the work of this one, such as its replay, if that has a record.
     /// Otherwise returns this task.
     pub(super) fn receiver_for(&self, task: TaskId) -> TaskId {
-        // `on_from` follows the chain of replays. Before cluster version 10, a signal is not forwarded along it.
+        // `on_from` follows the chain of replays.
         let last = self.lineages.on_from(task).last().filter(|last| self.stage(*last).is_some());
-        last.filter(|_| self.version >= Version::V10).unwrap_or(task)
+        last.filter(|_| self.rules.forwards_queued_signals()).unwrap_or(task)
     }
 }
 

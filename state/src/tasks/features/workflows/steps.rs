@@ -36,7 +36,6 @@ use crate::tasks::features::jobs::Allowance;
 use crate::tasks::features::undo;
 use crate::tasks::records::record::kept_text;
 use crate::types::{ClusterTime, Fence, TaskId};
-use crate::version::Version;
 use crate::{Answer, ClusterChange, Options, Pauses, RefusalCode, Refused, State, Step, TaskDefinition, TaskEffect};
 
 /// The step that an operation changes, and the quota that it may use.
@@ -165,7 +164,7 @@ impl State {
         let quota = Quota(if growth == Growth::NewTree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
         let taken = self.tasks.bytes();
         // `share` is the part of that raised quota that tasks may use. The quota of a prefix can leave less `room`.
-        let share = QuotaShares::of(quota, self.version, taken, 0).tasks;
+        let share = QuotaShares::of(quota, self.rules(), taken, 0).tasks;
         let room = self.room_for_task(task, growth, share.left());
         Allowance::new(quota, taken, share.narrowed(room.bytes), pauses)
     }
@@ -174,7 +173,7 @@ impl State {
     fn is_draining(&self, task: TaskId) -> bool {
         let grant = self.tasks.records.get(&task).and_then(|stored| stored.record().grant());
         let session = grant.and_then(|grant| self.nodes.sessions().get(grant.session));
-        self.version >= Version::V9 && session.is_some_and(|session| self.is_drained(&session.holder))
+        self.rules().replies_with_draining() && session.is_some_and(|session| self.is_drained(&session.holder))
     }
 }
 
@@ -226,15 +225,15 @@ impl Tasks {
         stored.record.end(outcome, step.time);
         // The step has ended, so any delay before a further try is cleared.
         (stored.until, stored.record.is_patch) = (None, is_patch);
-        if self.version >= Version::V9 {
+        if self.rules.records_written_keys() {
             // The step remembers the hashes of the keys that its effects set or remove.
             stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
         }
 
-        // Check the step and its effects. Older cluster versions do not count the effects against this allowance.
+        // Check the step and its effects.
         self.workflows.admit_step(target, &stored.record)?;
         check_result(&[], effects).map_err(Refused::Invalid)?;
-        if self.version >= Version::V10 {
+        if self.rules.charges_effects_of_steps() {
             target.check_room(effects.iter().map(TaskEffect::size).sum())?;
         }
 
@@ -271,7 +270,7 @@ impl Tasks {
             Some(unreached) if unreached.kind == kind => unreached.clone(),
             Some(unreached) => unreached.reopened_as(kind),
         };
-        if self.version >= Version::V9 {
+        if self.rules.orders_early_signals() {
             // The step got its number when the client's request created it, which is too early. `reached_after` records
             // where it belongs: after the steps that exist at this moment. For example, a signal that was stored as
             // step 2 and is reached when the task has five steps gets (5, 0). The second part orders such steps among

@@ -31,7 +31,6 @@ use crate::tasks::Tasks;
 use crate::tasks::features::effects::Metadata;
 use crate::tasks::features::stopping::ProcessStatus;
 use crate::types::{Attempt, ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Assigned, Step};
 
 impl Tasks {
@@ -72,8 +71,8 @@ impl Tasks {
         self.workflows.suspensions += 1;
 
         // `wait` ends the grant, and makes the task pending. The handler has returned (`Over`), so nothing has to wait
-        // for it to stop. That call also clears the progress, which a suspended task keeps from cluster version 9 on.
-        let progress = self.progress_of(&[id]).pop().filter(|_| self.version >= Version::V9);
+        // for it to stop. That call also clears the progress, which a suspended task keeps.
+        let progress = self.progress_of(&[id]).pop().filter(|_| self.rules.keeps_progress_when_suspended());
         self.wait(id, grant, not_before, ProcessStatus::Over, step);
         if let Some((_, progress)) = progress {
             self.reports.set_progress(id, progress);
@@ -147,21 +146,20 @@ impl Tasks {
     }
 
     /// Records that a task has paused, so that its later attempts know that a client may have replaced its input.
-    /// Does nothing before cluster version 10.
     pub(super) fn note_pause(&mut self, id: TaskId) {
         let mut options = self.records[&id].record().options.unpack();
-        if self.version >= Version::V10 && !std::mem::replace(&mut options.was_paused, true) {
+        if self.rules.records_pauses() && !std::mem::replace(&mut options.was_paused, true) {
             self.records.set_options(id, options.into());
         }
     }
 
     /// Returns the time until the next attempt of a paused task, which is normally `STEP_PAUSE`. For a task outside of
     /// workflows, it starts at one second and doubles up to that value, because such a task usually only waits for the
-    /// next worker of a rolling deployment (W10). Before cluster version 9, it is always `STEP_PAUSE`.
+    /// next worker of a rolling deployment (W10).
     fn duration_of_pause(&self, attempt: Attempt, pause: &StepPause) -> Duration {
         let record = self.records[&attempt.task].record();
         let is_in_workflow = record.options.has_steps() || record.options.is_child() || record.options.undoes_step();
-        if is_in_workflow || !pause.step.is_empty() || self.version < Version::V9 {
+        if is_in_workflow || !pause.step.is_empty() || !self.rules.backs_off_pauses() {
             return STEP_PAUSE;
         }
         STEP_PAUSE.min(Duration::from_secs(2u64.saturating_pow(attempt.number.saturating_sub(1))))

@@ -15,7 +15,6 @@ use super::Workflows;
 use crate::bounds::MAX_PAGE;
 use crate::tasks::{TaskStage, Tasks};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 
 /// The tasks of one task type that have finished with signals that they had not received. The dead tasks that can still
 /// be replayed are counted separately from the others.
@@ -50,9 +49,7 @@ impl Tasks {
     pub(crate) fn undelivered_signals(&self, prefix: &str, now: ClusterTime) -> Vec<UndeliveredSignals> {
         // Both kinds of candidates are visited newest first.
         let done = self.workflows.undelivered.iter().rev().take(VISITED_MAX).copied();
-        // Before cluster version 11, no dead task is reported. A node of an earlier release would advise sending the
-        // signals again, although a replay delivers them.
-        let with_queued = self.workflows.inbox.tasks_with_queued().take_while(|_| self.version >= Version::V11);
+        let with_queued = self.workflows.inbox.tasks_with_queued();
         let dead = with_queued.take(QUEUES_MAX).filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
         let dead_with_signals = dead.take(VISITED_MAX).filter(|task| self.strands_signals(*task));
 

@@ -32,7 +32,6 @@ use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::tasks::features::plans::Moment;
 use crate::types::{ClusterTime, Fence, TaskId, UnixTime};
-use crate::version::Version;
 use crate::{Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
 
 impl Tasks {
@@ -113,8 +112,7 @@ impl Tasks {
     pub(super) fn receiver_of_plain(&self, task: TaskId, name: &str, value: &Bytes) -> TaskId {
         let is_same = |step: &StepRecord| matches!(&step.outcome, Some(StepOutcome::Value(known)) if known == value);
         let is_known = self.workflows.step(task, name).is_some_and(|stored| is_same(&stored.record));
-        // Before cluster version 11, a plain signal is never passed on to a replay.
-        if is_known || self.version < Version::V11 { task } else { self.receiver_for(task) }
+        if is_known || !self.rules.forwards_plain_signals() { task } else { self.receiver_for(task) }
     }
 
     /// Stores a client's plain signal, which ends the wait with its name. A repetition with the same value changes
@@ -217,13 +215,12 @@ impl Tasks {
             } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
                 self.end_retry_delay(task, &name, step);
             } else {
-                // The wait has timed out. Before cluster version 9, there are no races, and every wait ends at the
-                // time of this entry.
-                let has_races = self.version >= Version::V9;
+                // The wait has timed out.
+                let ends_when_due = self.rules.ends_sleeps_when_due();
                 self.workflows.edit(task, &name, |StoredStep { record, .. }| {
                     // A race compares the ends of sleeps. So a sleep ends at its due time, and not at the time of this
                     // entry, which may be delayed (W17).
-                    let sleep_began = record.began.filter(|_| has_races && record.kind == StepKind::Sleep);
+                    let sleep_began = record.began.filter(|_| ends_when_due && record.kind == StepKind::Sleep);
                     let ended_at = sleep_began.map_or(step.time, |began| due.max(began));
                     record.end(StepOutcome::Elapsed, ended_at);
                 });

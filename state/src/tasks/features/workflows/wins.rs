@@ -30,7 +30,6 @@ use crate::Refused;
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::Tasks;
 use crate::types::{Fence, TaskId};
-use crate::version::Version;
 
 impl Tasks {
     /// Adds losers to the race that a step has won. Does nothing if the step has no end number. `is_open` is true if
@@ -76,8 +75,7 @@ impl Tasks {
         task: TaskId,
         is_repeated: impl Fn(&StepRecord) -> bool,
     ) -> BTreeSet<String> {
-        // Before cluster version 11, no timer starts again.
-        if self.version < Version::V11 {
+        if !self.rules.replays_decide_races_again() {
             return BTreeSet::new();
         }
 

@@ -50,7 +50,6 @@ use super::steps::TargetStep;
 use super::{StepKind, StepOutcome, StepRecord, Workflows};
 use crate::tasks::Tasks;
 use crate::types::{Fence, TaskId};
-use crate::version::Version;
 use crate::{Refused, Step};
 
 impl Tasks {
@@ -106,7 +105,7 @@ impl Tasks {
     /// Returns true if the live attempt of a task, or a later one, can withdraw this step.
     pub(super) fn is_withdrawable(&self, task: TaskId, wait: &StepRecord) -> bool {
         let is_unfinished = || self.stage(task).is_some_and(|stage| !stage.is_final());
-        self.version >= Version::V11 && self.workflows.can_withdraw(task, wait) && is_unfinished()
+        self.rules.withdraws_waits() && self.workflows.can_withdraw(task, wait) && is_unfinished()
     }
 
     /// Records that no code has seen the signal of this wait yet, if it has one. A live attempt can still see it,

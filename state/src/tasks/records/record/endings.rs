@@ -19,7 +19,6 @@ use crate::task_history::{EndedTask, Mark, PastTask};
 use crate::tasks::Tasks;
 use crate::tasks::definition::once_keys::is_drawn_key;
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Assigned, HistoryEvent, State, TaskState};
 
 /// The tasks that have finished since [`State::collect_endings`]. `None` while the collection is off.
@@ -98,28 +97,23 @@ impl Tasks {
         // The history shows only the idempotency keys that a user has chosen. The key of an attached task is generated,
         // and so is a *drawn* key, which a client has picked at random.
         let is_chosen_by_user = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
-        let key =
-            record.key_of_work().filter(is_chosen_by_user).filter(|_| self.version >= Version::V9).map(str::to_owned);
+        let key = record.key_of_work().filter(is_chosen_by_user).map(str::to_owned);
         let last_node = record.history.iter().rev().find_map(|entry| match entry.what {
             HistoryEvent::Assigned(node) => Some(node),
             _ => None,
         });
 
-        // A field with a version check is filled only from the cluster version that has introduced it. The times and
-        // the worker are left empty here, and `take_endings` adds them.
+        // The times and the worker are left empty here, and `take_endings` adds them.
         let task = PastTask {
             key,
-            node: last_node.filter(|_| self.version >= Version::V9),
+            node: last_node,
             job: options.job().map(|job| (job.name.clone(), job.number)),
-            line: options.job().filter(|_| self.version >= Version::V10).and_then(|job| self.jobs.line_of(job)),
+            line: options.job().and_then(|job| self.jobs.line_of(job)),
             schedule: record.schedule().map(str::to_owned),
-            parent: options
-                .parent()
-                .filter(|_| options.is_child() && self.version >= Version::V9)
-                .map(|parent| parent.task),
-            has_children: options.has_steps() && self.version >= Version::V9 && self.workflows.has_children(record.id),
-            cause: options.cause().or_else(|| self.undo.undone_by(record.id)).filter(|_| self.version >= Version::V10),
-            replay_of: options.replay_of().filter(|_| self.version >= Version::V10),
+            parent: options.parent().filter(|_| options.is_child()).map(|parent| parent.task),
+            has_children: options.has_steps() && self.workflows.has_children(record.id),
+            cause: options.cause().or_else(|| self.undo.undone_by(record.id)),
+            replay_of: options.replay_of(),
             message,
             ..PastTask::new(serial, record.id, kind, state.stage(), record.attempts, None, None, None, None, input)
         };

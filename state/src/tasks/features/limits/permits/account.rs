@@ -7,10 +7,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{Tag, fingerprint};
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::features::limits::{Limit, LimitView};
 use crate::types::ClusterTime;
-use crate::version::Version;
 
 /// The state of one limit. It also exists for a name that tasks use although no limit is set for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,10 +59,10 @@ impl LimitAccount {
     }
 
     /// Returns the end of the window, if tasks may be waiting for it.
-    pub(super) fn awaited_window_end(&self, version: Version) -> Option<ClusterTime> {
-        // From cluster version 9 on, a limit may reserve one start for a task that still waits for the permits of its
-        // other limits. So other tasks may already be waiting for the next window when one start is left.
-        let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
+    pub(super) fn awaited_window_end(&self, rules: Rules) -> Option<ClusterTime> {
+        // A limit may reserve one start for a task that still waits for the permits of its other limits. So
+        // other tasks may already be waiting for the next window when one start is left.
+        let is_awaited = !self.has_starts_for(if rules.moves_stalled_tasks() { 2 } else { 1 });
         self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
     }
 
@@ -91,19 +91,15 @@ impl LimitAccount {
     }
 
     /// Returns the limit and its counts as a client sees them.
-    pub(super) fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
-        // Before cluster version 9, the view counts admitted tasks as if they had started. From version 9 on, other
-        // tasks can take the permit of an admitted task, so it counts only once the task is granted to a worker.
-        let shown_queued = if version < Version::V9 { self.queued } else { 0 };
-        let running = self.taken - self.queued;
-        let taken = running + shown_queued;
+    pub(super) fn view(&self, name: &str, now: ClusterTime) -> LimitView {
+        // Other tasks can take the permit of an admitted task, so it counts only once the task is granted to a worker.
+        let taken = self.taken - self.queued;
         let window = self.window.filter(|window| now < window.end);
-        let queued_starts = self.limit.and_then(|limit| limit.rate).map_or(0, |_| shown_queued);
         LimitView {
             name: name.to_owned(),
             limit: self.limit,
             taken,
-            started: queued_starts + window.map_or(0, |window| u64::from(window.starts)),
+            started: window.map_or(0, |window| u64::from(window.starts)),
             renewed: window.map(|window| window.end),
             waiting: self.named.saturating_sub(taken),
         }

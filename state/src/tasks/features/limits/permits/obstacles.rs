@@ -15,7 +15,6 @@ use super::lines::first;
 use super::{KeyRank, Permits};
 use crate::tasks::views::survey::deadlocks::Vertex;
 use crate::types::TaskId;
-use crate::version::Version;
 
 impl Permits {
     /// Returns the things that may keep a task in line: its key, its limits, and the first tasks of their lines.
@@ -26,11 +25,10 @@ impl Permits {
         let blocking_heads = task.names.iter().filter_map(|name| {
             // The head of the line matters only if it is ahead of this task.
             let head = first(&self.lines, name).filter(|head| *head < task.position(id))?;
-            if self.version < Version::V9 {
-                // Before cluster version 9, the head blocks all tasks behind it.
+            if !self.rules.moves_stalled_tasks() {
                 return Some(Vertex::Task(head.task));
             }
-            // From version 9 on, a head that cannot start leaves the line, and so blocks no other task. The exception
+            // A head that cannot start leaves the line, and so blocks no other task. The exception
             // is a *collector*: a task that needs several limits, say `api` and `db`, and would starve if they were
             // never free together. It stays at the head, and may *claim* `api` while it waits for `db`. The limit then
             // keeps one permit for it, which this task cannot get.

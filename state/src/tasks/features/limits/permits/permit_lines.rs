@@ -38,7 +38,6 @@ use super::{LimitedTask, PermitStage, Permits};
 use crate::bounds::{AGED_EVERY, PRIORITIES_MAX};
 use crate::digest::{Tag, fingerprint};
 use crate::types::TaskId;
-use crate::version::Version;
 
 /// The position of a task in the lines of its limits: its priority and its turn. The stored name for this is `Seat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -107,9 +106,9 @@ impl Permits {
             return Some(PermitSeat::first(priority));
         }
 
-        // Turn 0 is the foremost position. From cluster version 9 on, the search begins at turn 1, so that a task does
-        // not derive its turn from a task in that special position. In older versions, it begins at turn 0.
-        let lowest_turn = u64::from(self.version >= Version::V9);
+        // Turn 0 is the foremost position. The search begins at turn 1, so that a task does not derive its turn from a
+        // task in that special position.
+        let lowest_turn = u64::from(self.rules.moves_stalled_tasks());
         let begin = LinePosition { turn: lowest_turn, ..LinePosition::before(priority) };
 
         // Find the first task with this priority, the *front*, at each of the task's limits.

@@ -243,6 +243,6 @@ impl Permits {
     /// Returns the same pauses and offers without any limit or task.
     #[inline]
     pub(in crate::tasks) fn without_tasks(&self) -> Self {
-        Self { needs: self.needs.without_tasks(), version: self.version, ..Self::default() }
+        Self { needs: self.needs.without_tasks(), rules: self.rules, ..Self::default() }
     }
 }

@@ -24,12 +24,11 @@
 
 use super::permit_lines::LinePosition;
 use super::{PermitStage, Permits};
-use crate::version::Version;
 
 impl Permits {
-    /// Returns the first stalled task. Before cluster version 9, stalled tasks stay where they are.
+    /// Returns the first stalled task.
     pub(super) fn next_stalled(&self) -> Option<LinePosition> {
-        self.stalled.get_min().copied().filter(|_| self.version >= Version::V9)
+        self.stalled.get_min().copied().filter(|_| self.rules.moves_stalled_tasks())
     }
 
     /// Moves the first stalled task one step: it goes behind a limit, returns to all its lines, or claims its limits.

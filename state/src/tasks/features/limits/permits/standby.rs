@@ -40,7 +40,6 @@ use super::recall::set_membership;
 use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 
 /// The tasks on standby, and the limits at which further tasks may be put on standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,8 +85,7 @@ impl Permits {
     pub(in crate::tasks) fn contests(&self) -> Option<Arc<Contests>> {
         let (contested, claims) = (&self.standby.contested, &self.claims);
         let has_any = !contested.is_empty() || !claims.is_empty();
-        // Cluster versions before 9 have no standby.
-        (has_any && self.version >= Version::V9).then(|| {
+        has_any.then(|| {
             let (admitted, lines, used_up) = (self.recalls.by_limit.clone(), self.lines.clone(), self.used_up.clone());
             Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone(), lines, used_up })
         })

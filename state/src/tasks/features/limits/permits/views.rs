@@ -14,14 +14,14 @@ use crate::types::{ClusterTime, TaskId};
 impl Permits {
     /// Returns the limit with this name, if it is set or tasks name it.
     pub(in crate::tasks) fn view(&self, name: &str, now: ClusterTime) -> Option<LimitView> {
-        self.accounts.get(name).map(|account| account.view(name, now, self.version))
+        self.accounts.get(name).map(|account| account.view(name, now))
     }
 
     /// Returns a page of limits after this name, in the order of their names.
     pub(in crate::tasks) fn page(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let accounts = self.accounts.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now, self.version)).collect()
+        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now)).collect()
     }
 
     /// Returns the limits that a task names, even if it has finished.

@@ -18,20 +18,18 @@ use crate::tasks::features::workflows::records::StoredStep;
 use crate::tasks::features::workflows::steps::TargetStep;
 use crate::tasks::features::workflows::{StepOutcome, StepRecord, Workflows};
 use crate::types::{ClusterTime, TaskId};
-use crate::version::Version;
 use crate::{Refused, Step};
 
 impl Tasks {
     /// Marks the signal of the step at which an attempt pauses as unread, and returns the time at which its wait
-    /// times out, if it does. Does nothing if the step has no signal, if a later step depends on it, or before cluster
-    /// version 9.
+    /// times out, if it does. Does nothing if the step has no signal, or if a later step depends on it.
     pub(in crate::tasks::features::workflows) fn note_unread(
         &mut self,
         task: TaskId,
         name: &str,
         attempt: u32,
     ) -> Option<ClusterTime> {
-        let wait = self.workflows.step(task, name).filter(|_| self.version >= Version::V9)?.clone();
+        let wait = self.workflows.step(task, name).filter(|_| self.rules.marks_unread_signals())?.clone();
         if !self.workflows.has_signal(task, &wait.record)
             || self.workflows.was_used_earlier(task, &wait.record, attempt)
         {
