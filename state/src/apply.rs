@@ -315,7 +315,7 @@ impl State {
                 self.tasks.cancel(*task, reason, &mut Step { time: self.time, revision: &mut self.revision, changes })
             }
             Operation::AddUndo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
-            // The form of `AddUndo` in the cluster versions 3 to 7.
+            // The form of `AddUndo` in old logs.
             Operation::Undo { task, fence, by } => {
                 self.tasks.add_undo(*task, *fence, &TaskDefinition::verbatim((**by).clone()), room)
             }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::digest::{Tag, fingerprint};
 use crate::types::{ClusterTime, UnixTime};
 
-/// The dates of cluster times. It is empty before [`Version::V4`](crate::version::Version::V4).
+/// The dates of cluster times. It is empty until an entry has carried a date.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Calendar {
     /// Oldest first.

@@ -94,19 +94,19 @@ pub enum Command {
         version: Version,
     },
     /// Opens a client session of a worker that has joined with a token. No other such worker can send requests under
-    /// it. Answered and repeated like [`Self::Register`]. Since [`Version::V3`].
+    /// it. Answered and repeated like [`Self::Register`].
     RegisterWorker {
         /// Time to live without a renewal.
         ttl: Duration,
         /// The worker.
         worker: NodeId,
     },
-    /// The date by the leader's wall clock. It is the first command of each entry. Since [`Version::V4`].
+    /// The date by the leader's wall clock. It is the first command of each entry.
     Date(UnixTime),
     /// Handles the ticks of schedules that are due: each one submits its task, is skipped, or waits. Answered with
-    /// [`Answer::Count`]: the number of schedules that could not continue. Since [`Version::V4`].
+    /// [`Answer::Count`]: the number of schedules that could not continue.
     Ticks(Vec<DueDates>),
-    /// A decision of the leader about the archive. Answered with [`Answer::Ok`]. Since [`Version::V10`].
+    /// A decision of the leader about the archive. Answered with [`Answer::Ok`].
     Archive(ArchiveCommand),
 }
 
@@ -147,34 +147,30 @@ pub enum Operation {
     /// Changes which nodes should vote. Answered with [`Answer::Ok`] as soon as the change of the roster is recorded.
     /// The leader then changes the configuration step by step.
     Roster(RosterChange),
-    /// Cancels waiting tasks together, a limited number at a time. Answered with [`Answer::Purged`]. Since
-    /// [`Version::V3`].
+    /// Cancels waiting tasks together, a limited number at a time. Answered with [`Answer::Purged`].
     Purge(Purge),
-    /// Sets the quota. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    /// Sets the quota. Answered with [`Answer::Ok`].
     SetQuota(Quota),
-    /// Records a join token. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    /// Records a join token. Answered with [`Answer::Ok`].
     CreateJoinToken(NewJoinToken),
-    /// Admits a worker with a join token, or renews its admission. Answered with [`Answer::Joined`]. Since
-    /// [`Version::V3`].
+    /// Admits a worker with a join token, or renews its admission. Answered with [`Answer::Joined`].
     Join(Join),
-    /// Creates or revokes a token. Since [`Version::V3`].
+    /// Creates or revokes a token.
     Token(TokenOperation),
-    /// Removes the records of the tasks in the list that failed or were lost. Answered with [`Answer::Count`]. Since
-    /// [`Version::V3`].
+    /// Removes the records of the tasks in the list that failed or were lost. Answered with [`Answer::Count`].
     ForgetTasks(Vec<TaskId>),
     /// Records tasks like [`Operation::Submit`]. Some of them wait for a time or for other tasks, or have a deadline.
-    /// Since [`Version::V3`].
     SubmitPlanned {
         /// The tasks.
         tasks: Vec<TaskSpec>,
         /// The plans, by the positions of their tasks in `tasks`, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
     },
-    /// Reports the wall-clock date. Answered with [`Answer::Ok`]. It has an effect only in [`Version::V3`].
+    /// Reports the wall-clock date. Answered with [`Answer::Ok`]. Only old logs have it.
     SetDate(UnixTime),
-    /// Changes a schedule, or submits its tasks. Since [`Version::V3`].
+    /// Changes a schedule, or submits its tasks.
     Schedule(ScheduleOperation),
-    /// The form of [`Operation::AddUndo`] from [`Version::V3`] to [`Version::V7`].
+    /// The form of [`Operation::AddUndo`] in old logs.
     Undo {
         /// The task of the attempt.
         task: TaskId,
@@ -183,14 +179,14 @@ pub enum Operation {
         /// The task that undoes it.
         by: Box<TaskSpec>,
     },
-    /// Sets or removes a limit by name. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    /// Sets or removes a limit by name. Answered with [`Answer::Ok`].
     Limit(LimitOperation),
-    /// Pauses or drains a kind of task, drains a worker, or takes that back. Since [`Version::V3`].
+    /// Pauses or drains a kind of task, drains a worker, or takes that back.
     Pause(PauseOperation),
-    /// Changes keys as a ZooKeeper-style tree, or connects a session for that. Since [`Version::TREE`].
+    /// Changes keys as a ZooKeeper-style tree, or connects a session for that.
     Tree(TreeOperation),
-    /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Ok`], or with
-    /// [`Refused::NotHeld`] if the attempt has ended and stopped. Since [`Version::V4`].
+    /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
+    /// if the attempt has ended and stopped.
     Report {
         /// The task of the attempt.
         task: TaskId,
@@ -200,9 +196,9 @@ pub enum Operation {
         report: AttemptReport,
     },
     /// Removes the records of done and cancelled tasks, a limited number at a time. The reason is not used. Answered
-    /// with [`Answer::Purged`]. Since [`Version::V4`].
+    /// with [`Answer::Purged`].
     RemoveEnded(Purge),
-    /// Records tasks like [`Operation::SubmitPlanned`]. Some of them have options. Since [`Version::V4`].
+    /// Records tasks like [`Operation::SubmitPlanned`]. Some of them have options.
     SubmitWith {
         /// The tasks.
         tasks: Vec<TaskSpec>,
@@ -211,19 +207,18 @@ pub enum Operation {
         /// The options, by the same positions.
         options: BTreeMap<u32, PackedOptions>,
     },
-    /// Joins or leaves a set of shards, or releases some. Since [`Version::V6`].
+    /// Joins or leaves a set of shards, or releases some.
     Shards(ShardOperation),
-    /// Sends messages to an actor, or changes actors for a host or an operator. Since [`Version::V6`].
+    /// Sends messages to an actor, or changes actors for a host or an operator.
     Actors(ActorOperation),
     /// Decides about the tasks in the list that wait for an operator after a restore or a recovery: releases or drops
-    /// them, a limited number at a time. Answered with [`Answer::Purged`]. Since [`Version::V8`].
+    /// them, a limited number at a time. Answered with [`Answer::Purged`].
     DecideHeld(HeldVerdict, BTreeSet<TaskId>),
     /// Allows the records of these finished tasks to be evicted when memory is short. Answered with [`Answer::Count`].
-    /// Since [`Version::V8`].
     Acknowledge(Vec<TaskId>),
     /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
     /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
-    /// if the attempt has ended. Since [`Version::V8`].
+    /// if the attempt has ended.
     AddUndo {
         /// The task of the attempt.
         task: TaskId,
@@ -232,11 +227,11 @@ pub enum Operation {
         /// The task that undoes it.
         by: Box<TaskDefinition>,
     },
-    /// Creates or changes a job. Since [`Version::V8`].
+    /// Creates or changes a job.
     Job(JobRef, JobAction),
-    /// Sets defaults for the attempts of a worker, until its session ends. Since [`Version::V8`].
+    /// Sets defaults for the attempts of a worker, until its session ends.
     DeclareDefaults(NodeId, KindDefaults),
-    /// Changes a step of a task. Since [`Version::V8`].
+    /// Changes a step of a task.
     Step {
         /// The task.
         task: TaskId,
@@ -245,19 +240,18 @@ pub enum Operation {
         /// The change.
         action: StepAction,
     },
-    /// Replays dead tasks. Answered with [`Answer::Replayed`]. Since [`Version::V9`].
+    /// Replays dead tasks. Answered with [`Answer::Replayed`].
     Replay(Box<Replay>),
     /// [Erases](crate::erasure) finished tasks, even if their records have expired. Answered with [`Answer::Erased`].
-    /// Since [`Version::V9`].
     Erase(Vec<TaskId>),
-    /// Ends the pause of a task. Answered with [`Answer::Ok`]. Since [`Version::V9`].
+    /// Ends the pause of a task. Answered with [`Answer::Ok`].
     Remedy {
         /// The task.
         task: TaskId,
         /// The change that removes its obstacle.
         remedy: Remedy,
     },
-    /// Sets or clears the quota of a prefix. Answered with [`Answer::Ok`]. Since [`Version::V9`].
+    /// Sets or clears the quota of a prefix. Answered with [`Answer::Ok`].
     SetPrefixQuota {
         /// The prefix of the names that count.
         prefix: String,
@@ -265,18 +259,16 @@ pub enum Operation {
         bytes: Option<u64>,
     },
     /// Removes the tasks in the list that are archived, unless a task depends on them. Answered with [`Answer::Count`].
-    /// Since [`Version::V10`].
     RemoveArchived(Vec<TaskId>),
     /// Queues a signal in the unfinished task with a key, and starts that task if there is none. Answered with
-    /// [`Answer::Submitted`]. Since [`Version::V10`].
+    /// [`Answer::Submitted`].
     SignalWithStart(Box<SignalWithStart>),
     /// Records the files that a client uploads for its commands, or extends the time for which they are kept. Answered
-    /// with [`Answer::Ok`]. Since [`Version::V10`].
+    /// with [`Answer::Ok`].
     Announce(Box<crate::Announcement>),
-    /// Executes a write at most once for its idempotency key. Answered like that write. Since [`Version::V11`].
+    /// Executes a write at most once for its idempotency key. Answered like that write.
     Idempotent(Box<crate::Idempotent>),
     /// Ends a claim unless it has been granted. Answered with [`Answer::Claim`]: the state of the claim afterwards.
-    /// Since [`Version::V11`].
     Withdraw {
         /// The primitive.
         right: crate::RightId,
@@ -418,7 +410,7 @@ pub enum MasterCommand {
         /// The worker's session.
         session: SessionId,
     },
-    /// Records that a stopping attempt no longer runs, as its worker has confirmed. Since [`Version::V4`].
+    /// Records that a stopping attempt no longer runs, as its worker has confirmed.
     Stopped {
         /// The task.
         task: TaskId,
@@ -426,7 +418,7 @@ pub enum MasterCommand {
         fence: Fence,
     },
     /// Opens the session of an external worker, or changes and renews it. Changes nothing if the worker has moved
-    /// again, or if it has moved and its session has ended. Since [`Version::V4`].
+    /// again, or if it has moved and its session has ended.
     OpenOutside {
         /// The worker.
         worker: NodeId,
@@ -439,7 +431,7 @@ pub enum MasterCommand {
         /// Its node and its process.
         outside: Box<Outside>,
     },
-    /// Like `Assign`, and names the GPUs of the attempt. Since [`Version::V9`].
+    /// Like `Assign`, and names the GPUs of the attempt.
     AssignGpus {
         /// The task and the number of the attempt.
         attempt: Attempt,
@@ -448,14 +440,13 @@ pub enum MasterCommand {
         /// The GPUs.
         gpus: super::GpuSet,
     },
-    /// Puts a task on standby: it leaves its permits to other tasks, because no worker has capacity for it (M15). Since
-    /// [`Version::V9`].
+    /// Puts a task on standby: it leaves its permits to other tasks, because no worker has capacity for it (M15).
     PassOver {
         /// The task.
         task: TaskId,
     },
     /// Withdraws the worker death that was counted for a lost attempt, because its process has only lost contact (D56).
-    /// Changes nothing if no death was counted for this attempt. Since [`Version::V11`].
+    /// Changes nothing if no death was counted for this attempt.
     Excuse {
         /// The task.
         task: TaskId,
@@ -465,7 +456,7 @@ pub enum MasterCommand {
 }
 
 numbered_in_old_form! {
-    /// The offer of a node or of an external worker to the master. It is encoded as the public [`Offer`].
+    /// The offer of a node or of an external worker to the master. It is encoded as an [`Offer`].
     ///
     /// The released encoding has no place for the fields after `and`. They are stored under their numbers, in a part of
     /// that encoding which all releases pass on unchanged. A new fact is one more numbered field, of at most 128 bytes
@@ -499,8 +490,7 @@ numbered_in_old_form! {
         1 => pub never_votes: bool,
         /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
         2 => pub zone_label: Option<Box<str>>,
-        /// The limits on the tasks that the worker accepts while parents wait on it. They apply from cluster version 8
-        /// on.
+        /// The limits on the tasks that the worker accepts while parents wait on it.
         8 => pub nesting: Option<super::Nesting>,
         /// The number of attempts that may wait at its node for a slot (D43).
         9 => pub prefetch: u32,
@@ -509,7 +499,7 @@ numbered_in_old_form! {
         14 => pub keeper_room: Option<super::KeeperRoom>,
         /// Its GPUs, if grants may name them.
         40 => pub gpus: Option<Box<super::GpuOffer>>,
-        /// The tasks and the GPUs to which `failing` is confined. The master records it from cluster version 9 on.
+        /// The tasks and the GPUs to which `failing` is confined.
         41 => pub failing_scope: Option<Box<FailingScope>>,
         /// The submitter to whose tasks `failing` is confined, unless it is confined to a job. It may be truncated.
         50 => pub failing_submitter: Option<Box<str>>,

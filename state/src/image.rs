@@ -21,8 +21,8 @@
 //! Some records refer to earlier ones, so their order is fixed:
 //!
 //! 1. the head, with all counters and the digest;
-//! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, the quotas
-//!    of prefixes, and the calendar unless it is empty;
+//! 2. the roster, the cluster version, the quota unless it is the standard one, the quotas of prefixes, and the
+//!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and external workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records,
 //!    unmet needs, runners, reports, in-doubt marks and acknowledgements of tasks, spent keys, erased tasks, pins, the

@@ -274,8 +274,7 @@ impl State {
             Query::Tasks { after, limit } => Answer::Tasks(self.tasks.page(*after, *limit)),
             Query::NewestTasks { before, limit } => Answer::Tasks(self.tasks.newest(*before, *limit)),
             Query::Get(key) => {
-                // Before version 4, a checkpoint was stored in a key. A read of such a key still returns the
-                // checkpoint.
+                // The key in which old data has a checkpoint also reads the present one.
                 let found = match migration::task_of_checkpoint(key) {
                     Some(task) => Ok(self.checkpoint(task)),
                     None => self.keys.read(key),
@@ -623,7 +622,7 @@ impl State {
         summary
     }
 
-    /// Returns the last checkpoint of a task. It is in a key if it was written before version 4.
+    /// Returns the last checkpoint of a task. Old data has it in a key.
     fn checkpoint(&self, task: TaskId) -> Option<Value> {
         let in_key = self.keys.read(&migration::checkpoint_key(task)).ok().flatten();
         in_key.into_iter().chain(self.tasks.checkpoint_of(task)).max_by_key(|found| found.modified)

@@ -5,9 +5,6 @@
 //! When a task finishes, the replica emits an `EndedTask`, which `abridge` shortens to the `PastTask` that is stored. A
 //! `HistorySearch` is answered with a `HistoryPage`, which has a `HistoryGap` for each period that the node has missed.
 //!
-//! In a `numbered!` struct, the fields after `and` may be absent from the encoding. `6, V9 =>` gives the number of such
-//! a field, and the cluster version that introduced it.
-//!
 //! # Invariants
 //!
 //! * Each finished task has a serial number, which is the same on all nodes and one greater than the number of the task

@@ -13,7 +13,6 @@
 //!
 //! * A dead letter keeps its id, its origin and its idempotency key until an operator removes it, even through a
 //!   replay. So a client that repeats the key learns what has become of the message (H12 in `docs/internals/rules.md`).
-//! * Before cluster version 8, a replay is a new message.
 
 use super::bounds::MAX_MAILBOX_FOR_ACTORS;
 use super::notes::Note;

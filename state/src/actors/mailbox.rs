@@ -9,8 +9,7 @@
 //! in its report, so the state can recognise an outdated report.
 //!
 //! The *place* of a letter is its sort key in the mailbox. It equals the letter's id, except that a replayed letter
-//! keeps its id and gets a new place. A *note* holds further facts about a letter, such as its origin. Notes exist from
-//! cluster version 8 on (`has_notes`).
+//! keeps its id and gets a new place. A *note* holds further facts about a letter, such as its origin.
 //!
 //! A `Step` is the context of the command that is being applied: it has the time, allocates revisions (`grant`), and
 //! collects the changes that are announced.

@@ -10,7 +10,7 @@
 //!
 //! * A message is refused if its idempotency key belongs to another method (H9 in `docs/internals/rules.md`). Handling
 //!   it as a new message would repeat the effect of a method that was merely renamed.
-//! * Only a reply with an idempotency key has a stored method, and only since cluster version 9.
+//! * Only a reply with an idempotency key has a stored method.
 
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Only a waiting message or a dead letter has a note, and only since cluster version 8.
+//! * Only a waiting message or a dead letter has a note.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::types::MessageId;
 /// The source of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MessageOrigin {
-    /// A client has sent it, or it was sent before cluster version 8, when origins were not recorded.
+    /// A client has sent it, or its origin was not recorded.
     #[default]
     Client,
     /// An actor or a timer has sent it.

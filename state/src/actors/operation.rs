@@ -1,4 +1,4 @@
-//! Operations on actors, by callers, hosts and operators. All of them need [`Version::V6`] at least.
+//! Operations on actors, by callers, hosts and operators.
 //!
 //! The mailbox of a durable actor is part of the replicated state. A *caller* appends messages to it. The *host*, the
 //! node that holds the actor's shard, handles them and reports the results. A message that keeps failing while no
@@ -72,8 +72,8 @@ pub enum ActorAction {
         /// The same as in [`Self::Send`].
         received: Vec<MessageId>,
     },
-    /// Records for operators that a singleton has failed to start, or since [`Version::V11`] that a sharded actor makes
-    /// no progress, or that this problem has ended. Answered with [`Answer::Ok`].
+    /// Records for operators that a singleton has failed to start, or that a sharded actor makes no progress, or that
+    /// this problem has ended. Answered with [`Answer::Ok`].
     NoteStart {
         /// A description of the problem, or `None` if it has ended.
         failure: Option<String>,

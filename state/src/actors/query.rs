@@ -1,5 +1,4 @@
 //! Queries about durable actors and singletons, and the answers to both these queries and the operations on actors.
-//! They need [`Version::V6`](crate::version::Version::V6).
 //!
 //! A *kind* is an actor type. Its actors are divided into a fixed number of shards, so a kind is identified by a
 //! `SetId`, the id of a set of shards. An `ActorId` is a kind together with a key.

@@ -85,8 +85,7 @@ impl State {
                 let content = match fits {
                     Ok(()) => done(result),
                     Err(why) => {
-                        // From cluster version 11 on, the message names the full prefix or the cluster's actual quota.
-                        // It is part of the state, so older versions must keep naming the default quota.
+                        // The message names the full prefix or the cluster's actual quota.
                         let why = if names_actual_quota { quota.named_in(room.explain_in_words(why)) } else { why };
                         done(&Err(ActorFailure::Refused(why.to_string())))
                     }

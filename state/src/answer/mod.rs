@@ -110,7 +110,7 @@ pub enum Answer {
     Found {
         /// The tasks, in the requested order.
         tasks: Vec<TaskView>,
-        /// The tenants of the tasks that have one. Only earlier releases read them here.
+        /// The tenants of the tasks that have one.
         tenants: BTreeMap<TaskId, String>,
         /// The last task that was visited, if there may be more.
         next: Option<TaskId>,
@@ -207,7 +207,7 @@ pub enum Answer {
     Steps(StepPage),
     /// Counts over the whole state, at one revision.
     Totals {
-        /// The counts that all releases have.
+        /// The basic counts.
         summary: Summary,
         /// Attempts that were suspended. [`Summary::attempts`] includes them.
         suspensions: u64,
@@ -396,7 +396,7 @@ pub enum Refused {
     /// The once is settled. Its outcome is known and final.
     #[error("it is settled already")]
     Settled,
-    /// A reason as a code with values. Every new reason has this form. Since [`Version::V8`].
+    /// A reason as a code with values. Every new reason has this form.
     #[error("refused with the code {}", .0.code)]
     Coded(Box<Refusal>),
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Refused;
 use crate::numbered::numbered;
 
-// Each field after `and` is preceded by its number in the encoding, and by the first cluster version that has it.
+// Each field after `and` is preceded by its number in the encoding.
 numbered! {
     /// The reason for a refusal, and the values that caused it.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -140,11 +140,11 @@ pub const MAX_VALUE: usize = 1024 * 1024;
 /// together have the size of the largest value.
 pub const MAX_COMMAND: usize = MAX_VALUE + 512 * 1024;
 
-/// The largest value that can be stored through the tree since cluster version 5, in bytes.
+/// The largest value that can be stored through the tree, in bytes.
 pub const MAX_TREE_VALUE: usize = 8 * 1024 * 1024;
 
-/// The largest command of the tree since cluster version 5, in bytes. The size of a command includes the results of its
-/// steps, so a `multi` request of ZooKeeper counts for up to seven times the size of its packet.
+/// The largest command of the tree, in bytes. The size of a command includes the results of its steps, so a `multi`
+/// request of ZooKeeper counts for up to seven times the size of its packet.
 pub const MAX_TREE_COMMAND: usize = 12 * 1024 * 1024;
 
 #[cfg(test)]

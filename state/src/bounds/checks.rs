@@ -122,10 +122,8 @@ pub fn check_parts(operation: &Operation) -> Result<(), Refused> {
 
 /// Returns a refusal in a size that a snapshot can hold.
 ///
-/// A refusal can quote its operation, and is stored as the reply. Only a leader of release 0.3.0 lets an operation into
-/// the log whose refusal is very long. The replicas of that release store the whole message, and the digest includes
-/// it, so newer replicas must store the same. Therefore the message is cut only if it is so long that the old replicas
-/// could not write a snapshot with it either.
+/// A refusal can quote its operation, and is stored as the reply. An old log may have an operation whose refusal is
+/// very long, and the digest includes the whole message. So the message is cut only if no snapshot could hold it.
 pub fn storable(refused: Refused) -> Refused {
     let cut = |text: String| if text.len() > MAX_ANSWER { abridged(&text, MAX_REFUSAL).into_owned() } else { text };
     match refused {

@@ -54,8 +54,8 @@ pub const MAX_JOIN_TOKENS: usize = 16_384;
 /// The greatest number of workers that have joined with a token. Absent ones are forgotten if there is no space. Their
 /// list fits into one message, also with the longest names.
 pub const MAX_WORKERS: usize = 7_000;
-/// The greatest total size of the offers of all nodes (their task types, labels and resources) since cluster version
-/// [`Version::V8`], in bytes. The list of all nodes must fit into one message.
+/// The greatest total size of the offers of all nodes (their task types, labels and resources), in bytes. The list of
+/// all nodes must fit into one message.
 pub const MAX_OFFERED: usize = 8 * 1024 * 1024;
 /// The greatest number of external workers.
 pub const MAX_OUTSIDE: usize = 4_096;
@@ -68,7 +68,7 @@ pub const MAX_KINDS: usize = 1_024;
 /// The greatest total size of tasks, keys, coordination primitives and counters, in bytes, unless an operator sets
 /// another [`Quota`]. Above it, operations that add data are refused.
 pub const MAX_BYTES: u64 = 512 * 1024 * 1024;
-/// The greatest total size of the backlog before cluster version [`Version::V3`], in bytes. From then on,
+/// The greatest total size of the backlog in old log entries, in bytes. With `Rules::shares_quota`,
 /// [`Quota::for_backlog`] is the limit.
 ///
 /// The backlog consists of the tasks that have not ended, and of finished tasks that are stored only for [`MIN_KEEP`].
@@ -87,8 +87,7 @@ pub const MAX_CLAIMS: usize = 16_384;
 pub const MAX_FORGOTTEN: usize = 1_024;
 /// The greatest number of shards of one set.
 pub const MAX_SHARDS: u32 = 4_096;
-/// The greatest number of members of one set of shards since cluster version [`Version::V8`]. The whole set must fit
-/// into one message.
+/// The greatest number of members of one set of shards. The whole set must fit into one message.
 pub const MAX_SHARD_MEMBERS: usize = 4_096;
 /// The greatest number of sets of shards that one session can join. All are balanced in the step in which it ends
 /// (F28).

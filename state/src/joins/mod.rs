@@ -20,8 +20,7 @@
 //!
 //! `create` records a token, and `admit` exchanges it for a place in the list. If the list is full, `make_room` evicts
 //! an *absent* worker, one without a session. The `note_` methods move a worker's deadline when its session ends or
-//! begins. Before cluster version 8 (`forgets_absent_workers`), sessions move no deadline, and only removed workers are
-//! evicted.
+//! begins.
 //!
 //! # Invariants
 //!

@@ -16,7 +16,6 @@
 //! * A line has at most [`LINE_MAX`] nodes. When a node returns, it and all later nodes leave the line, so two nodes
 //!   never keep replacing each other.
 //! * A node that an operator has promoted is not a stand-in. It is recorded while it has a vote or may get one back.
-//! * Nothing is recorded before [`Version::V8`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

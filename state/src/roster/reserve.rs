@@ -25,8 +25,8 @@ impl State {
         // First try the ordinary limits: `MAX_NODES` sessions, and `most_offered` bytes for all offers together.
         match self.nodes.check(run, ttl, self.rules().max_offered()) {
             Err(full @ Refused::Quota(_)) if self.rules().reserves_room_for_voters() => {
-                // They are exceeded, and the cluster version has the reserve. Try again with the limits raised. The
-                // limit on bytes is at least the present total, so that a restart with the same offer always fits.
+                // They are exceeded. Try again with the limits raised. The limit on bytes is at least the present
+                // total, so that a restart with the same offer always fits.
                 let halves = self.reserve_halves(run);
                 let offered_bytes_max = (self.rules().max_offered() + halves * HALF_BYTES).max(self.nodes.offered());
                 self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, offered_bytes_max).or(Err(full))

@@ -79,8 +79,7 @@ impl Resource {
 }
 
 impl Capacity {
-    /// Returns the capacities that can be derived from the quota, for a cluster before
-    /// [`Version::V8`](crate::version::Version::V8).
+    /// Returns the capacities that can be derived from the quota.
     #[must_use]
     pub fn of_room(room: Room) -> Vec<Self> {
         vec![Resource::Data.at(room.taken, room.quota.0), Resource::Backlog.at(room.backlog, room.backlog_limit)]

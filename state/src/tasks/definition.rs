@@ -6,8 +6,8 @@
 //!
 //! [`TaskSpec`] and [`TaskPlan`] are public and never change, so each new setting is one more field of [`Options`]. The
 //! macro `numbered!` declares that type. Its first pair of braces, for required fields, is empty. In the second pair,
-//! the prefix `7, V8 =>` gives a field's number in the encoding, and the first cluster version that has the field.
-//! `PackedOptions` is the compact form in which the record of a task stores its options.
+//! the prefix `7 =>` gives a field's number in the encoding. `PackedOptions` is the compact form in which the record of
+//! a task stores its options.
 //!
 //! Some options are not the submitter's choice. Their comments say "the state sets it": the replicated state fills them
 //! in during the task's life. `check_no_claims` refuses a client that sets one of them. A rule number such as D46

@@ -99,10 +99,9 @@ pub enum Outcome {
         /// Output that the attempt produced before it failed.
         output: Bytes,
     },
-    /// The handler has stopped at a step, and a later attempt resumes there. Since [`Version::V8`].
+    /// The handler has stopped at a step, and a later attempt resumes there.
     Suspended(Suspension),
-    /// The attempt has not started, because the worker's machine lacks something that another one may have. Since
-    /// [`Version::V10`].
+    /// The attempt has not started, because the worker's machine lacks something that another one may have.
     Declined {
         /// The error message of the task, if no other worker is left to try.
         message: String,
@@ -113,7 +112,7 @@ pub enum Outcome {
         /// The cause of the task's failure, if no other worker is left to try.
         cause: Option<FailureCause>,
     },
-    /// The attempt failed like [`Self::Failed`], for a cause that programs can act on. Since [`Version::V10`].
+    /// The attempt failed like [`Self::Failed`], for a cause that programs can act on.
     Faulted {
         /// The cause.
         cause: FailureCause,

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Since [`Version::V8`], exactly the revoked grants have a time. Earlier revocations count from the upgrade.
+//! * Exactly the revoked grants have a time. Revocations in old data count from the rise of the version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

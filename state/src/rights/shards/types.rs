@@ -1,4 +1,4 @@
-//! Requests, answers and views for shards. All of them need at least [`Version::V6`](crate::version::Version::V6).
+//! Requests, answers and views for shards.
 //!
 //! A *set* has a fixed number of shards, which the cluster divides among its *members*: the sessions that have joined
 //! it. Each held shard is a *grant* with a fencing token, and a member's *holding* is the list of its grants. To move a
@@ -66,7 +66,7 @@ pub enum ShardAction {
     /// Releases all grants of the member, and removes it.
     Leave,
     /// Takes a greater fencing token under the grant with this fence. The condition `held` accepts all tokens of a
-    /// grant until the grant ends. Needs [`Version::V11`](crate::version::Version::V11).
+    /// grant until the grant ends.
     ///
     /// Answered with [`Answer::Written`](crate::Answer::Written), whose revision is the token, or with
     /// [`Refused::NotFound`] if the member does not hold the grant.

@@ -35,8 +35,7 @@ pub(crate) enum ArchiveItem {
     /// The ids of an archived task's children. Frames use the same encoding as images, and this variant occurs only
     /// inside a frame.
     Children(Vec<TaskId>),
-    /// A prefix with a quota, and the size of its finished tasks that could not be archived at the last try. Since
-    /// [`Version::V11`].
+    /// A prefix with a quota, and the size of its finished tasks that could not be archived at the last try.
     Leftover(String, Leftover),
 }
 

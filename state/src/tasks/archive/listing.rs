@@ -137,7 +137,6 @@ impl ArchiveListing {
         let (Answer::Found { mut tasks, tenants, next }, Some(end)) = (found.clone(), end) else { return found };
         let covered = id_range(self.range, Some(end));
         tasks.retain(|task| covered.contains(&task.id));
-        // `tenants` has the tenant of each listed task, for clients of earlier releases.
         let tenants: BTreeMap<_, _> = tenants.into_iter().filter(|(task, _)| covered.contains(task)).collect();
         Answer::Found { tasks, tenants, next: next.filter(|next| covered.contains(next)).or(Some(end)) }
     }

@@ -1,8 +1,8 @@
 //! The options of a task as submissions, records and grants encode them.
 //!
-//! [`PackedOptions`] is a list of the options that are set, so a task without options pays nothing for them. Cluster
-//! versions 4 to 7 have one variant for each option. All later options share one variant, so a new option needs no new
-//! variant. The order of the list is a part of a record's hash, so a record keeps the list exactly as it was given.
+//! [`PackedOptions`] is a list of the options that are set, so a task without options pays nothing for them. The five
+//! oldest options have a variant each. All others share one variant, so a new option needs no new variant. The order of
+//! the list is a part of a record's hash, so a record keeps the list exactly as it was given.
 //!
 //! For example, a task with a tenant and some resources has the list `[Tenant("acme"), Numbered(rest)]`, where `rest`
 //! is an `Options` in which only the resources are set. `From<Options>` packs a list, and `unpack` reverses that.
@@ -72,8 +72,8 @@ impl PackedOptions {
         options
     }
 
-    /// Returns the options of a recorded task. Earlier releases encoded a task's session, its schedule and the task
-    /// that it replays in its idempotency key, so these are read from `once_key` if the list lacks them.
+    /// Returns the options of a recorded task. An old record has a task's session, its schedule and the task that it
+    /// replays in its idempotency key, so these are read from `once_key` if the list lacks them.
     pub fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
         let mut options = self.unpack();
         options.attached_to = self.session_for(once_key);

@@ -119,8 +119,8 @@ impl Tasks {
         Ok(Answer::Count(new.count() as u64))
     }
 
-    /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed. Up to
-    /// cluster version 8, a record may be needed as the only sign that a dead task was replayed (see `replay_marks`).
+    /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed. In an
+    /// old log, a record may be needed as the only sign that a dead task was replayed (see `replay_marks`).
     pub(in crate::tasks) fn add_acknowledged(&mut self, id: TaskId) -> bool {
         let Some(stage) = self.stage(id).filter(|stage| stage.is_final()) else { return false };
         // `Removal::Drop` is prevented while an attempt is stopping, or while the task is closing or belongs to a job.

@@ -21,7 +21,6 @@
 //!   it, it becomes lost instead.
 //! * A purge skips a held task, because it would free the idempotency key of work that may have been done.
 //! * A released task does not end with the session of its submitter, because no session outlasts its cluster.
-//! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has in-doubt marks.
 
 mod inherited;
 

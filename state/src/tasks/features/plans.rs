@@ -15,16 +15,15 @@
 //!
 //! Start times and deadlines are either cluster times or wall-clock dates. The plans store how far the date is ahead of
 //! cluster time, so they know the date at every command. That offset comes from the module `calendar`, which tracks the
-//! leader's wall clock, or in cluster version 3 from the command `SetDate`.
+//! leader's wall clock, or in old logs from the command `SetDate`.
 //!
 //! # Invariants
 //!
 //! * Starts, deadlines and followers have indexes, so no command visits all tasks with a plan.
 //! * A task waits only for older tasks, so there are no cycles.
 //! * The record of a task remains until all its followers have been told of its end, however it has ended. Only an
-//!   operator can remove it earlier, and only if the task is dead. So a missing record means that there is no result.
-//!   From cluster version 8 on, a follower also *pins* the record, which keeps it so that the follower can read the
-//!   result (see `pins`).
+//!   operator can remove it earlier, and only if the task is dead. So a missing record means that there is no result. A
+//!   follower also *pins* the record, which keeps it so that the follower can read the result (see `pins`).
 
 pub(in crate::tasks) mod pins;
 

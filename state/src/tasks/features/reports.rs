@@ -44,14 +44,13 @@ pub enum AttemptReport {
     Checkpoint(Bytes),
     /// The progress.
     Progress(Progress),
-    /// The oldest of the tasks that the attempt waits for. Since [`Version::V8`](crate::version::Version::V8).
+    /// The oldest of the tasks that the attempt waits for.
     Awaits(Option<TaskId>),
-    /// A warning about the result that the attempt reports next. Since [`Version::V8`](crate::version::Version::V8).
+    /// A warning about the result that the attempt reports next.
     Warning(String),
-    /// The output until the task was cancelled. Since [`Version::V8`](crate::version::Version::V8).
+    /// The output until the task was cancelled.
     Output(Bytes),
-    /// The retry delay for the failure that the attempt reports next. Since
-    /// [`Version::V8`](crate::version::Version::V8).
+    /// The retry delay for the failure that the attempt reports next.
     RetryAfter(Duration),
 }
 
@@ -78,7 +77,6 @@ pub(in crate::tasks) struct TaskReports {
     digest: Sum,
 }
 
-// Each field has its number in the encoding, and the cluster version that introduced it.
 numbered! {
     /// The reports about one task, except for its checkpoint and its progress.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]

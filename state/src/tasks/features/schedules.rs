@@ -143,7 +143,7 @@ pub enum Missed {
 /// An operation on a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ScheduleOperation {
-    /// The form of [`ScheduleOperation::Define`] from version 3 to 7.
+    /// The form of [`ScheduleOperation::Define`] in old logs.
     Set {
         /// The name.
         name: String,
@@ -167,7 +167,7 @@ pub enum ScheduleOperation {
     /// that. Answered with [`Answer::Submitted`].
     Run(String),
     /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if
-    /// the schedule expects another tick. Only in version 3 of the cluster.
+    /// the schedule expects another tick. Only old logs have it.
     Tick {
         /// The name.
         name: String,
@@ -178,7 +178,7 @@ pub enum ScheduleOperation {
         /// The first tick in the future.
         next: UnixTime,
     },
-    /// Adds a schedule, or replaces the one with this name. Answered with [`Answer::Ok`]. Since [`Version::V8`].
+    /// Adds a schedule, or replaces the one with this name. Answered with [`Answer::Ok`].
     Define {
         /// The name.
         name: String,
@@ -188,7 +188,7 @@ pub enum ScheduleOperation {
         next: UnixTime,
     },
     /// Acts like [`ScheduleOperation::Define`] if the schedule exists with this edition. Another edition is refused
-    /// with [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50). Since [`Version::V9`].
+    /// with [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50).
     Replace {
         /// The name.
         name: String,

@@ -355,7 +355,7 @@ pub(in crate::tasks) fn weight(undo: &TaskDefinition) -> u64 {
     2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Requirements::of_definition(undo).bytes()
 }
 
-/// In cluster version 3, the delay before undoing an attempt that may still be running, because its task was cancelled
-/// or has timed out. A worker that is cut off from the cluster runs the attempt until its session has ended, which
-/// takes 15 seconds in the slowest profile.
+/// Without `Rules::awaits_stops`, the delay before undoing an attempt that may still be running, because its task was
+/// cancelled or has timed out. A worker that is cut off from the cluster runs the attempt until its session has ended,
+/// which takes 15 seconds in the slowest profile.
 pub(in crate::tasks) const UNDO_PAUSE: Duration = Duration::from_secs(20);

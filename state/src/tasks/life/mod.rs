@@ -22,7 +22,7 @@
 //! | `losses` | if an attempt that was lost with its worker counts as a failure |
 //! | `declines` | if it tries another worker after one has declined it |
 //! | `replays` | which dead tasks run again, and in which order |
-//! | `replay_marks` | if a task was replayed, up to cluster version 8 |
+//! | `replay_marks` | if a task was replayed, in old logs |
 //! | `reruns` | what a replay or the retry of a job inherits |
 //! | `resubmissions` | which new task makes a replay needless |
 //! | `depths` | when it gets a greater depth (see `definition/parents`), because another task waits for it |

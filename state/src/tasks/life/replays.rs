@@ -84,8 +84,7 @@ pub enum Replayed {
     Closing,
     /// The task that replays it, and a needed task whose result the replay has to do without.
     Without(Submitted, TaskId),
-    /// It was left out, because this other task has the same idempotency key and has not finished. Since cluster
-    /// version 10.
+    /// It was left out, because this other task has the same idempotency key and has not finished.
     Rival(TaskId),
 }
 

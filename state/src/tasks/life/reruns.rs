@@ -173,7 +173,7 @@ impl Tasks {
         if !record.state().stage().is_final() {
             return None;
         }
-        // Up to version 8, a replay is found only by its idempotency key, which names the dead task.
+        // Without links, a replay is found only by its idempotency key, which names the dead task.
         let found_by_key = || self.records.once_keys().get(&*replay_key(&record.spec().kind, record.id())).copied();
         self.lineages.successor(record.id()).or_else(found_by_key)
     }
@@ -187,8 +187,8 @@ impl Tasks {
         self.records.get(&task).is_some_and(|stored| stored.record().spec().kind == kind)
     }
 
-    /// Returns the original task of which a recorded task is a replay or a retry, or the task itself. A replay from
-    /// version 8 does not store its origin, so this follows the lineage.
+    /// Returns the original task of which a recorded task is a replay or a retry, or the task itself. A replay in old
+    /// data does not store its origin, so this follows the lineage.
     pub(in crate::tasks) fn origin_of(&self, id: TaskId) -> Resumed {
         // Walk back from `id` through its predecessors, until one has a stored origin or the lineage ends.
         let mut first = Resumed { task: id, once_key: None };

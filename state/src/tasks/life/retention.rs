@@ -34,7 +34,7 @@ enum RetentionReason {
     /// replayed.
     DeadFollower,
     /// It is the replay of a dead task that is still stored, and its idempotency key is the only sign that the dead
-    /// task was replayed. Without it, that task could be replayed a second time. Only until cluster version 8.
+    /// task was replayed. Without it, that task could be replayed a second time. Only in old logs.
     ReplayMark,
     /// The undo task of one of its steps has failed, and the replay of that task reads the step's value (W27).
     UndoneValue,

@@ -173,7 +173,8 @@ impl Tasks {
         if let Some(task) = self.earlier(spec) {
             return Submitted { task, fresh: false };
         }
-        // Older clients encode some options in labels or in the idempotency key. These become proper options here.
+        // Old logs have some options in labels, and an idempotency key can imply some. These become proper options
+        // here.
         let (spec, options) = migration::recorded(spec, options, self.rules);
         let task = match replayed {
             Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),

@@ -311,7 +311,7 @@ impl Record {
         AttemptPolicy::of(&self.spec, &self.options.unpack())
     }
 
-    /// Returns the tenant of the task, if it has one. A record of version 3 has it in a label.
+    /// Returns the tenant of the task, if it has one. An old record has it in a label.
     pub(in crate::tasks) fn tenant(&self) -> Option<&str> {
         self.options.tenant().or_else(|| self.spec.tenant())
     }

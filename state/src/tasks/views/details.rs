@@ -1,8 +1,7 @@
 //! A task as a whole: its definition and everything that the state knows about it, at one revision.
 //!
 //! The facts about a task are spread over the tables of many features, such as plans, limits, jobs and workflows.
-//! `details_of` collects them, for example for `tenure task get`. In `numbered!`, each optional field has its number in
-//! the encoding, and the cluster version that introduced it.
+//! `details_of` collects them, for example for `tenure task get`.
 //!
 //! A query chooses a `TaskPart`, which decides which of the large or costly fields are filled in. A task *sleeps* while
 //! it has no attempt and waits for the end of a step. A *member* is a task of a job. An attempt is *live* while it has
@@ -133,9 +132,9 @@ pub enum TaskPart {
     /// The output, the history and the reasons for a wait.
     View,
     /// The same as [`Self::Brief`], but only for a task that is held, sleeps, pauses, is closing, or has a progress or
-    /// a warning. The answer may show other tasks as missing. Nodes of release 0.8.0 ask for it.
+    /// a warning. The answer may show other tasks as missing.
     Notable,
-    /// The beginning of the input, for a row of a list. Since [`Version::V9`].
+    /// The beginning of the input, for a row of a list.
     Row,
 }
 
@@ -242,8 +241,7 @@ impl Tasks {
 
 /// Clears the options that the state has set to record facts about one task, as opposed to the submitter's choices.
 ///
-/// A client builds a replay by copying the options, and these facts do not describe the new task. A client of version 8
-/// does not know these fields, so it cannot clear them itself.
+/// A client builds a replay by copying the options, and these facts do not describe the new task.
 fn clear_recorded_facts(options: &mut Options) {
     // The task's relation to earlier tasks: the original that it repeats, and the earlier uses of its idempotency key.
     options.origin = None;

@@ -35,7 +35,7 @@ pub struct TaskFilter {
     pub since: Option<ClusterTime>,
 }
 
-// Each field after `and` is preceded by its number in the encoding, and by the first cluster version that has it.
+// Each field after `and` is preceded by its number in the encoding.
 numbered! {
     /// Conditions for tasks and their origins. All given ones must hold.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

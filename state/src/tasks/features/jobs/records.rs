@@ -27,7 +27,7 @@ use crate::numbered::{Numbered as _, numbered};
 use crate::table::Row;
 use crate::types::{ClusterTime, JobId, TaskId};
 
-// Each field after `and` is preceded by its number in the encoding, and by the first cluster version that has it.
+// Each field after `and` is preceded by its number in the encoding.
 numbered! {
     /// The part of a job that rarely changes. [`JobView`](super::JobView) describes the fields.
     #[derive(Clone, Debug, PartialEq, Eq)]

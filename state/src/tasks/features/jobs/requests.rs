@@ -56,9 +56,9 @@ pub enum JobAction {
     /// Cancels the job, frees its name, and removes its records. Answered with [`Answer::Ok`].
     Remove,
     /// Declares that the client has saved the outputs of at most 1,024 tasks, so that their files may be evicted. A
-    /// task is ignored unless it is the current task of a finished member. Since [`Version::V9`].
+    /// task is ignored unless it is the current task of a finished member.
     Deliver(Vec<TaskId>),
-    /// The same as [`Self::Cancel`], with a reason that is truncated to 256 bytes. Since [`Version::V10`].
+    /// The same as [`Self::Cancel`], with a reason that is truncated to 256 bytes.
     CancelBecause(String),
 }
 
@@ -102,11 +102,11 @@ pub enum JobSetting {
     MaxFailures(Option<u64>),
     /// The task that is submitted when the job fails.
     OnFailure(Option<Box<Hook>>),
-    /// True if no member should start. Since [`Version::V9`].
+    /// True if no member should start.
     Paused(bool),
-    /// The priority of all members that have not ended, and of later ones. Since [`Version::V9`].
+    /// The priority of all members that have not ended, and of later ones.
     Priority(i32),
-    /// Ends the wait for the jobs in [`NewJob::after`]. Since [`Version::V10`].
+    /// Ends the wait for the jobs in [`NewJob::after`].
     NoDependencies,
 }
 
@@ -135,7 +135,7 @@ numbered! {
         2, V8 => pub numbers: Option<BTreeSet<u64>>,
         /// The `next` of the previous answer, or zero in the first request.
         3, V8 => pub after: u64,
-        /// The new resources, as a client of version 8 sends them. Later clients use [`TaskChanges::resources`].
+        /// The new resources in old logs. Clients use [`TaskChanges::resources`].
         4, V8 => pub resources: BTreeMap<String, u64>,
         /// The new options of the members.
         5, V9 => pub changes: TaskChanges,
@@ -206,7 +206,7 @@ impl JobRef {
 }
 
 impl JobRetry {
-    /// Returns `changes` together with the `resources` that a client of version 8 sends separately.
+    /// Returns `changes` together with the `resources` that old logs have separately.
     pub(super) fn all_changes(&self) -> TaskChanges {
         let mut changes = self.changes.clone();
         changes.resources.extend(self.resources.clone());

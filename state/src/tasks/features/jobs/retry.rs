@@ -123,7 +123,7 @@ impl Tasks {
     /// Submits `next` in place of the task `old`, and removes the old record unless it must stay.
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
         // If the old record stays and could be replayed, `mark_retry` keeps a replay from running the work a second
-        // time. It is needed only below cluster version 9.
+        // time. Only old logs need it.
         self.mark_retry(old, &mut next);
         self.run_again(old, next, step);
         self.remove(old, Removal::Discard);

@@ -2,9 +2,6 @@
 //!
 //! These types are the responses to queries about jobs. A *member* is one numbered item of a job. It has one task at a
 //! time, and gets a new task when the job is retried.
-//!
-//! In `numbered!`, the fields after `and` can be missing in the encoding. `14, V10` gives the number of such a field,
-//! and the first cluster version that has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

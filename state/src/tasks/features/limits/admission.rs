@@ -198,9 +198,8 @@ impl Tasks {
             let need = record.requirements();
             // Only a task that has a position in the lines counts as waiting for its first attempt.
             let awaits_first_attempt = seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead;
-            // A task without a position in the lines was submitted in cluster version 3 or earlier. Nodes of that
-            // version order tasks by their kind alone, and all replicas must use the same order, so its other
-            // requirements are dropped.
+            // A task without a position in the lines is from an old log, whose rules order tasks by their kind alone.
+            // So its other requirements are dropped.
             let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
             // Copy what `permits` must know in order to decide whether a worker can run the task.
             task.describe(need, record.spec(), awaits_first_attempt);

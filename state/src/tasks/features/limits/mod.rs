@@ -66,10 +66,9 @@ pub struct LimitView {
     pub name: String,
     /// The limit. `None` if tasks name it and it is not set.
     pub limit: Option<Limit>,
-    /// The number of tasks that have a permit, because they are running or stopping. Before version 9, this includes
-    /// tasks that wait for a worker.
+    /// The number of tasks that have a permit, because they are running or stopping.
     pub taken: u64,
-    /// The starts that count for the rate at present. Before version 9, the permits of waiting tasks count, too.
+    /// The starts that count for the rate at present.
     pub started: u64,
     /// The end of the rate's current window, after which these starts stop counting. `None` if no window is open.
     pub renewed: Option<ClusterTime>,

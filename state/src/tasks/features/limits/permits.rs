@@ -41,9 +41,9 @@
 //! * `recall`: an admitted task returns its permits, for example to a task with a higher priority. If no worker can
 //!   run it at all, it is `Paused`.
 //! * `standby`: an admitted task finds all its workers busy. It is on `Standby`, and other tasks use its permits
-//!   meanwhile (since cluster version 9).
+//!   meanwhile.
 //! * `several`: a task is first in one line, but another of its limits is full. It waits `Behind` only that limit, and
-//!   then returns to all its lines as `Collecting` (since cluster version 9).
+//!   then returns to all its lines as `Collecting`.
 //! * `claims`: a task that keeps missing its turn in the last two cases gets a *claim*, which makes each of its limits
 //!   keep a permit for it.
 //!

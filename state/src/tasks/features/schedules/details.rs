@@ -92,7 +92,7 @@ impl Schedules {
 impl ScheduleRecord {
     fn details(&self, name: &str) -> ScheduleDetails {
         let Self { mut schedule, next, is_paused, last_tick, last_task, skipped, tally, runs, .. } = self.clone();
-        // Earlier releases stored the tenant and the trace as labels. `lifted` moves them to the options.
+        // Old records have the tenant and the trace as labels. `lifted` moves them to the options.
         schedule.task = schedule.task.lifted();
         let (skips, required_fields) =
             ((skipped > 0).then_some(tally.skips), ScheduleDetails::new(name.to_owned(), schedule, next));

@@ -3,8 +3,6 @@
 //! distinction.
 //!
 //! # Invariants
-//!
-//! * No skip is recorded before [`Version::V7`], so older builds compute the same hash and read each snapshot.
 
 use std::ops::Bound;
 use std::time::Duration;

@@ -11,7 +11,7 @@
 //! * The command that ends a run also submits its hook. A task ends once, so no fault repeats or loses a hook (N1 in
 //!   `docs/internals/rules.md`).
 //! * Only the option `schedule` makes a task a run. An idempotency key does not, because a submitter may choose any
-//!   key. The option exists since [`Version::V8`](crate::version::Version::V8), so nothing changes in an older cluster.
+//!   key.
 
 use serde::{Deserialize, Serialize};
 

@@ -80,8 +80,7 @@ pub struct Skips {
     pub draining: u64,
 }
 
-/// The counts of a schedule's skipped dates, and what it waits for. This part of its record exists since
-/// [`Version::V4`](crate::version::Version::V4).
+/// The counts of a schedule's skipped dates, and what it waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
     pub(super) skips: Skips,

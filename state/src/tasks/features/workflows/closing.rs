@@ -213,8 +213,7 @@ impl Tasks {
         }
     }
 
-    /// Stops the expiry of the records whose steps a failed undo task may still read. It is called when cluster version
-    /// 11 begins, which introduces that rule.
+    /// Stops the expiry of the records whose steps a failed undo task may still read. The migration calls it once.
     pub(crate) fn keep_undone_values(&mut self) {
         for (task, _) in self.workflows.failed_undos.clone().values() {
             self.settle(*task);

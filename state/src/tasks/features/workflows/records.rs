@@ -5,9 +5,9 @@
 //! the step, it gets the stored outcome instead of charging again. A client can send `shipped` early, so a step can
 //! have an outcome although no attempt has reached it.
 //!
-//! In the comments of the fields, "it" is the step. In `numbered!`, a line such as `13, V9 =>` gives the number of a
-//! field in the encoding, and the cluster version that has introduced it. The fields are in that order, so related
-//! fields can be far apart. Most steps use only the first four, and the others belong to these features:
+//! In the comments of the fields, "it" is the step. In `numbered!`, a line such as `13 =>` gives the number of a field
+//! in the encoding. The fields are in that order, so related fields can be far apart. Most steps use only the first
+//! four, and the others belong to these features:
 //!
 //! * **Children**, the tasks that a step submits as one job: `children`, `counts`, `only_child` and `small_children`.
 //! * **Retries of the step's code**, each run of which is a *try*: `tries`, `last_error` and `is_resting`.
@@ -112,7 +112,7 @@ numbered! {
         /// The number that its signal had in the queue, if it has taken one from there.
         26, V9 => pub queued_as: Option<u64>,
         /// Its position in the order in which the steps of the task have ended, counted from 1. Zero unless an attempt
-        /// has reached it and it has ended, and for a step that ended before cluster version 10.
+        /// has reached it and it has ended, and for a step of old data.
         27, V10 => pub end_order: u32,
         /// All its children with their inputs, if it has ended and they are small. Only in
         /// [`NewSteps`](super::NewSteps).

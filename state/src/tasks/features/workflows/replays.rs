@@ -35,8 +35,6 @@
 //! * `position()` is the order in which attempts reached the steps, and `end_order` the order in which the steps ended.
 //! * `has_undo` means that the step has an undo task, so its work counts as undone once the task has failed.
 //! * `queued_as` is set if the step is a wait that has taken its signal from the task's queue of signals, its `inbox`.
-//!
-//! All replicas must apply the same rules, so a comparison with `self.version` switches a rule off in an older cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -157,9 +157,8 @@ pub enum StepAction {
         fence: Fence,
         /// True if the code has cancelled the wait, and false if the attempt has not reached it.
         is_cancelled: bool,
-        /// An earlier attempt may have run on a worker of release 0.10.0. Such a worker lacks this action, and instead
-        /// queues the signal of a cancelled wait again. This is the id that it would have used. If the queue knows the
-        /// id, the signal is not put back a second time.
+        /// In old data, an earlier attempt may have queued the signal of a cancelled wait again. This is the id that it
+        /// would have used. If the queue knows the id, the signal is not put back a second time.
         requeued_as: Option<String>,
     },
     /// Records that the finished step has won a race between branches of the handler, as in `select!`, so that later
@@ -353,7 +352,7 @@ impl StepQuery {
 }
 
 impl Suspension {
-    /// Returns the wait for the first of these steps. For a single step it uses `Wait`, which older clusters know.
+    /// Returns the wait for the first of these steps. For a single step it uses `Wait`.
     #[must_use]
     pub fn any(names: Vec<String>) -> Self {
         <[String; 1]>::try_from(names).map_or_else(Self::Any, |[name]| Self::Wait(name))

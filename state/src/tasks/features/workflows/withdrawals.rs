@@ -68,8 +68,8 @@ impl Tasks {
         let (wait, workflows) = (&stored.record, &mut self.workflows);
         // A simple wait has the name of its signal. A race, which waits for the first of several, stores its `winner`.
         let signal_name = wait.winner.as_deref().unwrap_or(name);
-        // The signal of a cancelled wait may return, unless a worker of release 0.10.0 has already queued it again
-        // under the id `requeued_as`. The signal of any other wait may return only if it does not count as received.
+        // The signal of a cancelled wait may return, unless an attempt in old data has already queued it again under
+        // the id `requeued_as`. The signal of any other wait may return only if it does not count as received.
         let may_return = if is_cancelled {
             !requeued_as.is_some_and(|id| workflows.inbox.knows_id(task, signal_name, id))
         } else {

@@ -27,7 +27,7 @@ pub(super) struct Needs {
     paused_kinds: OrdSet<Arc<str>>,
     /// The offers of the workers that may get tasks.
     offers: OrdMap<NodeId, Arc<WorkerOffer>>,
-    /// False in version 3, in which only pauses block.
+    /// False without `Rules::admits_for_workers`, where only pauses block.
     follows_offers: bool,
 }
 

@@ -25,7 +25,7 @@
 //! # Invariants
 //!
 //! * The position of a task does not change while the task is in a line.
-//! * A task that was submitted in cluster version 3 has no [`PermitSeat`]. It comes before the other tasks of its
+//! * A task from before `Rules::orders_lines_by_tenant` has no [`PermitSeat`]. It comes before the other tasks of its
 //!   priority, oldest first.
 
 use std::cmp::Reverse;
@@ -96,8 +96,8 @@ impl Permits {
     /// Returns the position for a task that joins the lines. A task that has waited in the lines before does not wait
     /// behind its tenant's other tasks again.
     pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, previous_stage: PermitStage) -> Option<PermitSeat> {
-        // Every task gets a provisional `PermitSeat` when it is submitted, except in cluster version 3. A task from
-        // that version never gets one.
+        // Every task gets a provisional `PermitSeat` when it is submitted, except in old logs. A task from that version
+        // never gets one.
         task.seat?;
         let priority = task.priority;
         // A task that has missed its chance to start, for example because its permits were gone when it found a worker,
