@@ -77,9 +77,6 @@ fn the_most_drained_workers_are_restored() {
 /// Returns a state of the newest version with a worker, a join token, a task and a schedule.
 fn prepared() -> World {
     let mut world = World::with_worker();
-    for version in 2..=Version::NEWEST.0 {
-        world.apply(Command::Raise { version: Version(version) });
-    }
     world.client(Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([3; 32]), ttl: TOKEN_TTL_MAX }));
     let task = TaskSpec::new("a", "");
     world.submit(task.clone());

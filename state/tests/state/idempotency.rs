@@ -2,14 +2,6 @@
 
 use super::*;
 
-fn world() -> World {
-    let mut world = World::new();
-    for version in 2..=Version::V11.0 {
-        assert_eq!(world.apply(Command::Raise { version: Version(version) }), Answer::Ok);
-    }
-    world
-}
-
 fn keyed(scope: &str, key: &str, since: Option<Revision>, write: IdempotentWrite) -> Operation {
     let mut request = Idempotent::new(scope.into(), key.into(), write);
     request.since = since;
@@ -28,7 +20,7 @@ fn assert_restores(world: &World) {
 
 #[test]
 fn a_repeated_write_gets_its_first_answer_and_changes_nothing() {
-    let mut world = world();
+    let mut world = World::new();
     let first = keyed("", "k1", None, set("1", Expect::Any));
     let answer = world.client(first.clone());
     assert!(matches!(answer, Answer::Created(_)), "{answer:?}");
@@ -43,7 +35,7 @@ fn a_repeated_write_gets_its_first_answer_and_changes_nothing() {
 
 #[test]
 fn a_late_copy_of_a_refused_write_is_refused_again() {
-    let mut world = world();
+    let mut world = World::new();
     let revision = written(world.client(put("a", "1", Expect::Any)));
     let create = keyed("", "k", None, set("2", Expect::Absent));
     assert_eq!(world.client(create.clone()), conflict(revision));
@@ -53,7 +45,7 @@ fn a_late_copy_of_a_refused_write_is_refused_again() {
 
 #[test]
 fn a_copy_that_outlasts_its_key_is_refused_if_it_has_a_revision() {
-    let mut world = world();
+    let mut world = World::new();
     let strict = keyed("", "strict", Some(world.state.revision()), set("1", Expect::Any));
     let plain = keyed("", "plain", None, set("2", Expect::Any));
     world.client(strict.clone());
@@ -73,7 +65,7 @@ fn a_copy_that_outlasts_its_key_is_refused_if_it_has_a_revision() {
 
 #[test]
 fn a_flood_of_keys_displaces_only_those_of_its_own_scope() {
-    let mut world = world();
+    let mut world = World::new();
     let size = 200_000;
     let before = Some(world.state.revision());
     let (quiet, loud) =
@@ -99,7 +91,7 @@ fn a_flood_of_keys_displaces_only_those_of_its_own_scope() {
 
 #[test]
 fn a_repeated_claim_shows_its_present_state_and_only_a_waiting_claim_is_withdrawn() {
-    let mut world = world();
+    let mut world = World::new();
     let (right, session) = (RightId::new(RightKind::Lock, "x"), world.register(Duration::from_secs(60)));
     let claim = |key| {
         let claim = Claim { right: right.clone(), session, mode: Mode::Exclusive, value: Bytes::new(), wait: true };
@@ -120,7 +112,7 @@ fn a_repeated_claim_shows_its_present_state_and_only_a_waiting_claim_is_withdraw
 
 #[test]
 fn a_restored_cluster_trusts_neither_an_old_revision_nor_an_old_fencing_token() {
-    let mut world = world();
+    let mut world = World::new();
     let (right, session) = (RightId::new(RightKind::Election, "controller"), world.register(Duration::from_secs(60)));
     let claim = Claim { right: right.clone(), session, mode: Mode::Exclusive, value: Bytes::new(), wait: false };
     let claimed = Claimed::try_from(world.client(Operation::Right(RightOperation::Claim(claim)))).unwrap();

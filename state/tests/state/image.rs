@@ -53,7 +53,7 @@ fn full(large: &Bytes) -> State {
 }
 
 fn full_in_first_version(large: &Bytes) -> World {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::FIRST);
     let failing = world.submit(TaskSpec { retries: 0, ..TaskSpec::new("resize", large.clone()) });
     let fence = world.assign(failing, 1);
     world.finish(failing, fence, Outcome::Failed { message: "no".into(), retry: false, output: large.clone() });

@@ -134,6 +134,7 @@ fn every_part_of_the_state_is_in_the_digest() {
 /// Returns a function that executes operations on an empty state with one session.
 fn blank() -> impl FnMut(Operation) -> Answer {
     let mut state = State::default();
+    (2..=Version::NEWEST.0).for_each(|next| drop(state.raise(Version(next))));
     let session = SessionId(1);
     state.apply(ClusterTime(0), &Command::Register { ttl: Duration::from_secs(60) }, &mut Vec::new());
     let mut seq = Seq(0);

@@ -297,13 +297,6 @@ fn limits_that_make_no_sense_are_refused() {
         let plan = TaskPlan { limits: limits(&names, None), ..TaskPlan::default() };
         assert!(matches!(try_submit(&mut world, TaskSpec::new("a", ""), plan), Answer::Refused(_)), "{names:?}");
     }
-    let command = Command::Client {
-        session: SessionId(1),
-        seq: Seq(1),
-        first_incomplete: Seq(1),
-        operation: Operation::Limit(LimitOperation::Remove("a".into())),
-    };
-    assert_eq!(command.since(), Version::V3);
 }
 
 #[test]

@@ -300,18 +300,6 @@ fn one_step_ends_fewer_tasks_if_each_waits_for_many() {
 }
 
 #[test]
-fn plans_need_the_version_that_has_them() {
-    let (session, seq) = (SessionId(1), Seq(1));
-    for operation in [
-        Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", "")], plans: BTreeMap::new() },
-        Operation::SetDate(DATE),
-    ] {
-        let command = Command::Client { session, seq, first_incomplete: seq, operation };
-        assert_eq!(command.since(), Version::V3);
-    }
-}
-
-#[test]
 fn a_new_node_continues_with_the_plans_of_a_snapshot() {
     let mut world = World::with_worker();
     world.client(Operation::SetDate(DATE));

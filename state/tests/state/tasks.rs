@@ -374,10 +374,7 @@ fn a_task_that_kills_three_workers_is_not_given_to_a_fourth() {
 #[test]
 fn from_version_9_the_third_death_and_each_later_one_uses_a_retry() {
     for (version, retries, deaths) in [(8, 10, 3), (9, 0, 3), (9, 1, 4), (9, 10, 13), (9, u32::MAX, 32)] {
-        let mut world = World::with_worker();
-        for next in Version::FIRST.0..=version {
-            world.apply(Command::Raise { version: Version(next) });
-        }
+        let mut world = World::with_worker_at(Version(version));
         let task = world.submit(TaskSpec { retries, backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
         for number in 1..=deaths {
             let fence = world.assign(task, number);
@@ -590,9 +587,6 @@ fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
     let labels = [("zone".to_owned(), "a".to_owned())].into();
     let offer = WorkerOffer { kinds: ["a".to_owned()].into(), labels, ..WorkerOffer::default() };
     assert!(Requirements::of(&spec).is_met_by(&offer));
-    let submit = Operation::Submit(vec![spec.clone()]);
-    let command = Command::Client { session: world.client, seq: Seq(1), first_incomplete: Seq(1), operation: submit };
-    assert_eq!(command.since(), Version::V3);
     let task = world.submit(spec.clone());
     world.submit(TaskSpec::new("a", ""));
     let find = Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 9 };

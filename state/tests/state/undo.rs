@@ -200,11 +200,8 @@ fn undo_records_are_checked_limited_and_added_once() {
 
 #[test]
 fn an_undo_task_takes_no_more_room_than_its_record() {
-    for version in [Version::FIRST, Version::V3] {
-        let mut world = World::with_worker();
-        for next in 2..=version.0 {
-            world.apply(Command::Raise { version: Version(next) });
-        }
+    for version in [Version::FIRST, Version::V3, Version::NEWEST] {
+        let mut world = World::with_worker_at(version);
         for size in [0, 4_000, 100_000] {
             let task = world.submit(TaskSpec::new("a", ""));
             let fence = world.assign(task, 1);
@@ -219,8 +216,7 @@ fn an_undo_task_takes_no_more_room_than_its_record() {
 
 #[test]
 fn an_undo_task_that_starts_later_takes_no_more_room_than_its_record_either() {
-    let mut world = World::with_worker();
-    (2..=Version::V3.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    let mut world = World::with_worker_at(Version::V3);
     let task = world.submit(TaskSpec::new("a", vec![7; 100_000]));
     let fence = world.assign(task, 1);
     add(&mut world, task, fence, TaskSpec::new("undo", vec![7; 100_000]));
@@ -240,13 +236,6 @@ fn a_new_master_learns_when_the_next_attempt_may_follow() {
     undo_all(&mut world);
     let attempt = Attempt { task, number: 2 };
     assert_eq!(world.master(MasterCommand::Assign { attempt, session: world.worker }), Answer::Ok);
-}
-
-#[test]
-fn undo_records_need_the_version_that_has_them() {
-    let operation = Operation::Undo { task: TaskId(1), fence: Fence(1), by: Box::new(TaskSpec::new("a", "")) };
-    let command = Command::Client { session: SessionId(1), seq: Seq(1), first_incomplete: Seq(1), operation };
-    assert_eq!(command.since(), Version::V3);
 }
 
 #[test]

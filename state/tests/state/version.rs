@@ -7,7 +7,7 @@ const OK: Answer = Answer::Ok;
 
 #[test]
 fn v1_the_version_rises_by_one_and_never_falls() {
-    let mut world = World::new();
+    let mut world = World::at(Version::FIRST);
     let jump = |to, from| Answer::Refused(Refused::Invalid(format!("version {to} does not follow version {from}")));
     for (version, answer, after) in [
         (1, OK, 1),
@@ -25,13 +25,18 @@ fn v1_the_version_rises_by_one_and_never_falls() {
 
 #[test]
 fn v3_a_node_that_speaks_less_gets_no_session_and_keeps_the_one_that_it_has() {
-    let mut world = World::with_worker();
+    let mut world = World::at(Version::FIRST);
+    let open_old = |node, incarnation| {
+        let (offer, ttl) = (Offer::default().into(), Duration::from_secs(3));
+        MasterCommand::OpenNode { node: NodeId(node), incarnation: Incarnation(incarnation), offer, ttl }
+    };
+    world.worker = world.master(open_old(1, 1)).try_into().unwrap();
     world.apply(Command::Raise { version: Version(2) });
     let why = "the cluster has version 2, and this node's release 0.1.0 speaks only up to 1";
     let why = Refused::Invalid(why.into());
     // The second process of node 1 does not end the session of the first one either.
     for (node, incarnation) in [(1, 2), (2, 1)] {
-        assert_eq!(world.open_raw(node, incarnation), Answer::Refused(why.clone()));
+        assert_eq!(world.master(open_old(node, incarnation)), Answer::Refused(why.clone()));
         assert_eq!(world.changes, [ClusterChange::NotOpened { node: NodeId(node), why: why.clone() }]);
     }
     assert!(world.state.has_session(world.worker));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use state::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
+use state::version::{Build, Version};
 use state::*;
 
 /// A state, its time and the changes of the last command.
@@ -20,8 +21,13 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Returns a state with one client session and no node.
+    /// Returns a state of the newest version with one client session and no node.
     pub(super) fn new() -> Self {
+        Self::at(Version::NEWEST)
+    }
+
+    /// Returns such a state of any version, for a test of an old rule or of a migration.
+    pub(super) fn at(version: Version) -> Self {
         let mut world = Self {
             state: State::default(),
             now: ClusterTime(1_000),
@@ -30,8 +36,16 @@ impl World {
             seq: Seq(0),
             worker: SessionId(0),
         };
+        (2..=version.0).for_each(|next| drop(world.state.raise(Version(next))));
         world.replace_client();
         world
+    }
+
+    /// Raises the version step by step.
+    pub(super) fn raise_to(&mut self, version: Version) {
+        while self.state.version() < version {
+            assert_eq!(self.apply(Command::Raise { version: self.state.version().next() }), Answer::Ok);
+        }
     }
 
     /// Opens a new session for the requests of the test. It lasts for an hour.
@@ -41,7 +55,11 @@ impl World {
 
     /// Returns a state with one client session, and a session of node 1 with incarnation 1.
     pub(super) fn with_worker() -> Self {
-        let mut world = Self::new();
+        Self::with_worker_at(Version::NEWEST)
+    }
+
+    pub(super) fn with_worker_at(version: Version) -> Self {
+        let mut world = Self::at(version);
         world.worker = world.open(1, 1);
         world
     }
@@ -92,7 +110,7 @@ impl World {
         self.master(MasterCommand::OpenNode {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
-            offer: Offer { label: format!("n{node}"), slots: 4, ..Offer::default() }.into(),
+            offer: Offer { label: format!("n{node}"), slots: 4, ..newest_offer() }.into(),
             ttl: Duration::from_secs(3),
         })
     }
@@ -163,4 +181,10 @@ pub(super) fn failed(message: &str, retry: bool) -> Outcome {
 
 pub(super) fn once(kind: &str) -> TaskSpec {
     TaskSpec { delivery: Delivery::AtMostOnce, retries: 0, ..TaskSpec::new(kind, "") }
+}
+
+/// Returns an empty offer of a node that speaks the newest version.
+pub(super) fn newest_offer() -> Offer {
+    let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
+    WorkerOffer { build, ..WorkerOffer::default() }.into()
 }

@@ -19,7 +19,6 @@ struct Stage {
 impl Stage {
     fn new() -> Self {
         let mut world = World::new();
-        (2..=Version::NEWEST.0).for_each(|version| drop(world.state.raise(Version(version))));
         let session = world.join_set(&kind(), 64, 1);
         Self { world, session, host: ActorHost::new(kind(), session, 1), fetch: None, deaths: 0 }
     }

@@ -47,7 +47,7 @@ fn shares_are_even_and_only_the_share_of_the_member_that_comes_or_goes_moves() {
 
 #[test]
 fn a_set_has_more_than_1024_members_only_since_version_8() {
-    let mut world = World::new();
+    let mut world = World::at(Version::V7);
     // Single joins would check the whole state each time.
     let register = Command::Register { ttl: Duration::from_secs(600) };
     let members = (0..1_024).map(|_| {
@@ -60,15 +60,14 @@ fn a_set_has_more_than_1024_members_only_since_version_8() {
     let late = world.register(Duration::from_secs(600));
     let join = || ShardAction::Join { count: 1, value: "n".into(), version: 0 };
     assert!(matches!(world.shards(&regions(), late, join()), Answer::Refused(Refused::Quota(_))));
-    (2..=Version::V8.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    world.raise_to(Version::V8);
     assert_eq!(world.shards(&regions(), late, join()), Answer::Ok);
     world.assert_restorable();
 }
 
-/// Returns a state of version 11 with a set of two shards, their holder, and the fences of their grants.
+/// Returns a state with a set of two shards, their holder, and the fences of their grants.
 fn holder_of_two() -> (World, SessionId, [Fence; 2]) {
     let mut world = World::new();
-    (2..=Version::V11.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
     let holder = world.join_set(&regions(), 2, 0);
     let grants = [0, 1].map(|shard| look(&world).holder(shard).unwrap().1.fence);
     (world, holder, grants)
@@ -159,8 +158,7 @@ fn a_grant_from_an_older_version_is_not_held_after_a_restoration() {
         },
     ];
     for take in takes {
-        let mut world = World::new();
-        (2..=Version::V10.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+        let mut world = World::at(Version::V10);
         assert_eq!(world.state.successor_version(), Version::V10, "without a grant, older nodes can join");
         let fence = take(&mut world);
         assert!(is_held(&mut world, fence));
@@ -202,7 +200,7 @@ fn after_a_restoration_shards_wait_for_the_sessions_of_their_former_holders() {
 
 #[test]
 fn a_shard_is_stuck_a_minute_after_its_revocation_or_after_the_upgrade() {
-    let mut world = World::new();
+    let mut world = World::at(Version::V7);
     let holder = world.join_set(&regions(), 6, 0);
     let stuck_after = |world: &mut World, seconds| {
         world.advance(Duration::from_secs(seconds));
@@ -212,7 +210,7 @@ fn a_shard_is_stuck_a_minute_after_its_revocation_or_after_the_upgrade() {
     };
     world.join_set(&regions(), 6, 0);
     assert_eq!(stuck_after(&mut world, 100), None);
-    (2..=Version::V8.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    world.raise_to(Version::V8);
     assert_eq!(stuck_after(&mut world, 59), None);
     world.join_set(&regions(), 6, 0);
     assert_eq!(stuck_after(&mut world, 1), Some((holder, 3, 60)));

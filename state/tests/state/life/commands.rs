@@ -5,14 +5,16 @@ use state::access::EXEC;
 
 #[test]
 fn only_a_done_command_keeps_the_beginning_of_its_input() {
-    for (version, kind, kept) in [(Version::V9, EXEC, Some(256)), (Version::V9, "a", None), (Version::V8, EXEC, None)] {
+    for (version, kind, kept) in
+        [(Version::NEWEST, EXEC, Some(256)), (Version::NEWEST, "a", None), (Version::V8, EXEC, None)]
+    {
         let mut world = World::with_version(version);
         let id = world.submit(TaskSpec::new(kind, format!(r#"{{"command":["{}"]}}"#, "x".repeat(1_000)).into_bytes()));
         let fence = world.assign(id, 1);
-        assert_eq!(world.details(id).input_start.is_some(), version == Version::V9);
+        assert!(world.details(id).input_start.is_some());
         world.finish(id, fence, done(""));
         world.reload();
-        world.apply(Command::Raise { version: Version::V9 });
+        world.upgrade();
         assert_eq!(world.details(id).input_start.map(|start| start.len()), kept, "{kind} in version {version}");
 
         let stored =

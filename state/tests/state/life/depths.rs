@@ -5,7 +5,7 @@ use state::Parent;
 
 /// Starts tasks of these kinds, each as the child of the one before. Returns their depths.
 fn depths(kinds: &[&str], do_parents_end: bool) -> Vec<usize> {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let (mut parent, mut depths) = (None::<Parent>, Vec::new());
     for (&kind, task) in kinds.iter().zip((1..).map(TaskId)) {
         let mut child = TaskDefinition::from(TaskSpec::new(kind, ""));

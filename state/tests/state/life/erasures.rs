@@ -17,7 +17,7 @@ fn follow(world: &mut World, first: TaskId) -> TaskId {
 
 #[test]
 fn a_follower_keeps_the_files_and_the_record_of_a_member() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     world.start_job(JobSetting::Keep(None), vec![TaskPlan::default()]);
     let member = TaskId(1);
     let (follower, fence) = (follow(&mut world, member), world.assign(member, 1));
@@ -33,27 +33,21 @@ fn a_follower_keeps_the_files_and_the_record_of_a_member() {
 }
 
 #[test]
-fn the_history_names_the_node_of_the_last_attempt_from_version_9_on() {
-    for (version, node) in [(Version::V8, None), (Version::V9, Some(NodeId(1)))] {
-        let mut world = World::with_version(version);
-        let id = world.submit(task());
-        let fence = world.assign(id, 1);
-        world.finish(id, fence, failed("no", true));
-        let (session, seq) = (world.register(Duration::from_secs(10)), Seq(1));
-        let operation = Operation::Cancel { task: id, reason: String::new() };
-        world.state.collect_endings();
-        world.state.apply(
-            world.now,
-            &Command::Client { session, seq, first_incomplete: seq, operation },
-            &mut Vec::new(),
-        );
-        assert_eq!(Vec::from_iter(world.state.take_endings().map(|it| it.task.node)), [node]);
-    }
+fn the_history_names_the_node_of_the_last_attempt() {
+    let mut world = World::dated();
+    let id = world.submit(task());
+    let fence = world.assign(id, 1);
+    world.finish(id, fence, failed("no", true));
+    let (session, seq) = (world.register(Duration::from_secs(10)), Seq(1));
+    let operation = Operation::Cancel { task: id, reason: String::new() };
+    world.state.collect_endings();
+    world.state.apply(world.now, &Command::Client { session, seq, first_incomplete: seq, operation }, &mut Vec::new());
+    assert_eq!(Vec::from_iter(world.state.take_endings().map(|it| it.task.node)), [Some(NodeId(1))]);
 }
 
 #[test]
 fn a_task_outlasts_the_undo_task_of_its_attempt_whose_end_names_it() {
-    for (version, is_linked) in [(Version::V9, false), (Version::V10, true)] {
+    for (version, is_linked) in [(Version::V9, false), (Version::NEWEST, true)] {
         let mut world = World::with_version(version);
         let (id, undo) = (world.submit(task()), TaskId(2));
         let fence = world.assign(id, 1);
@@ -66,7 +60,7 @@ fn a_task_outlasts_the_undo_task_of_its_attempt_whose_end_names_it() {
         let cancel = Command::Client { session, seq, first_incomplete: seq, operation };
         world.state.collect_endings();
         world.state.apply(world.now, &cancel, &mut Vec::new());
-        assert_eq!(Vec::from_iter(world.state.take_endings().map(|it| it.task.cause)), [is_linked.then_some(id)]);
+        assert_eq!(Vec::from_iter(world.state.take_endings().map(|it| it.task.cause)), [Some(id)]);
         let erased = world.state.apply(
             world.now,
             &Command::Client { session, seq: Seq(2), first_incomplete: seq, operation: Operation::Erase(vec![id]) },
@@ -79,7 +73,7 @@ fn a_task_outlasts_the_undo_task_of_its_attempt_whose_end_names_it() {
 #[test]
 fn a_reader_learns_of_each_erased_task_once() {
     for seed in 0..20 {
-        let (mut dice, mut world) = (Dice(seed), World::with_version(Version::NEWEST));
+        let (mut dice, mut world) = (Dice(seed), World::dated());
         world.start_job(JobSetting::Keep(None), vec![TaskPlan::default(); 4]);
         let (mut after, mut erased) = (0, BTreeSet::new());
         for _ in 0..80 {

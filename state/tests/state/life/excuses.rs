@@ -17,7 +17,7 @@ fn deaths_and_failures(world: &World, task: TaskId) -> (u32, u32) {
 
 #[test]
 fn an_excuse_withdraws_one_death_and_the_retry_that_it_has_used() {
-    let mut world = World::with_version(Version::V11);
+    let mut world = World::dated();
     let task = world.submit_with(task(), TaskPlan::default());
     let fences = [1, 2, 3].map(|attempt| lose(&mut world, task, attempt));
     assert_eq!(deaths_and_failures(&world, task), (3, 1));
@@ -31,7 +31,7 @@ fn an_excuse_withdraws_one_death_and_the_retry_that_it_has_used() {
 #[test]
 fn a_task_is_excused_without_limit_only_while_it_is_lost_at_one_worker() {
     for (workers, deaths) in [(1, 0), (2, 2)] {
-        let mut world = World::with_version(Version::V11);
+        let mut world = World::dated();
         let task = world.submit_with(task(), TaskPlan::default());
         for attempt in 1..=10 {
             world.worker = world.offer(u64::from(1 + attempt % workers), &["a"]);

@@ -17,7 +17,7 @@ fn stored(world: &World, task: TaskId) -> TaskDefinition {
 
 #[test]
 fn headers_are_counted_shown_replayed_and_removed_like_the_input() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let (given, dead, replay) = (with_header("a", &"v".repeat(MAX_HEADER_BYTES - 1)), TaskId(1), TaskId(2));
     let copies = |world: &World| world.state.parts().tasks.bytes() / MAX_HEADER_BYTES as u64;
     world.client(Operation::submit(vec![given.clone()]));
@@ -38,7 +38,7 @@ fn headers_are_counted_shown_replayed_and_removed_like_the_input() {
 
 #[test]
 fn a_member_keeps_its_first_headers_in_a_resumed_upload_and_a_retry() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let on_job = |action| Operation::Job(JobRef::new("j", None), action);
     world.client(on_job(JobAction::Open(Box::new(NewJob::new()))));
     for value in ["first", "second"] {
@@ -55,7 +55,7 @@ fn a_member_keeps_its_first_headers_in_a_resumed_upload_and_a_retry() {
 fn headers_are_bounded_and_need_version_8() {
     let mut many = TaskDefinition::from(task());
     many.options.headers = (0..=MAX_HEADERS).map(|name| (name.to_string(), String::new())).collect();
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     for (task, code) in [
         (many, RefusalCode::MANY_HEADERS),
         (with_header("", "v"), RefusalCode::HEADER_NAME),

@@ -118,8 +118,7 @@ fn a_skipped_date_of_the_lost_cluster_is_told_apart() {
 #[test]
 fn only_a_doubt_raises_the_version_of_old_data() {
     for version in 1..Version::V8.0 {
-        let mut world = World::new();
-        (2..=version).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+        let mut world = World::at(Version(version));
         world.submit(task());
         world.succeed();
         assert_eq!(world.state.version(), Version(version));

@@ -36,14 +36,13 @@ impl World {
         self.state.parts().tasks.details(&[task], TaskPart::View, self.state.time()).remove(0).unwrap()
     }
 
-    /// Returns a cluster of version 4 that knows the date. Its worker runs the kind `a`.
+    /// Returns a cluster that knows the date. Its worker runs the kind `a`.
     fn dated() -> Self {
-        Self::with_version(Version::V4)
+        Self::with_version(Version::NEWEST)
     }
 
     fn with_version(version: Version) -> Self {
-        let mut world = Self::new();
-        (2..=version.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+        let mut world = Self::at(version);
         world.worker = world.offer(1, &["a"]);
         world.tell(DATE);
         world
@@ -62,8 +61,7 @@ impl World {
     }
 
     fn upgrade(&mut self) {
-        (Version::V5.0..=Version::NEWEST.0)
-            .for_each(|next| drop(self.apply(Command::Raise { version: Version(next) })));
+        self.raise_to(Version::NEWEST);
     }
 
     fn survey(&self, prefix: &str) -> Survey {

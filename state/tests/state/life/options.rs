@@ -151,7 +151,7 @@ fn a_trace_gives_way_to_an_old_cluster() {
 
 #[test]
 fn options_of_a_later_release_and_misplaced_plans_are_refused_with_codes() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let mut code = |operation| match world.client(operation) {
         Answer::Refused(Refused::Coded(refusal)) => Some(refusal.code),
         _ => None,
@@ -174,7 +174,7 @@ fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
     let surviving =
         |hours: u64| with_fields!(Options { survive_outage: Duration::from_secs(hours * 3600), ..Options::new() });
     let refused = |code| Answer::Refused(state::Refusal::new(code).into());
-    let mut world = World::with_version(Version::V8);
+    let mut world = World::dated();
     assert!(matches!(submit(&mut world, task(), 0, surviving(24)), Answer::Submitted(_)));
     assert_eq!(submit(&mut world, task(), 0, surviving(25)), refused(RefusalCode::LONG_OUTAGE));
     let once = TaskSpec { delivery: state::Delivery::AtMostOnce, retries: 0, ..task() };
@@ -193,7 +193,7 @@ fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
 
 #[test]
 fn a_schedule_of_survivors_is_accepted_only_if_it_can_submit() {
-    let mut world = World::with_version(Version::V8);
+    let mut world = World::dated();
     let mut survivor = TaskDefinition::from(task());
     survivor.options.survive_outage = Duration::from_secs(60);
     let refused = || Answer::Refused(state::Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());

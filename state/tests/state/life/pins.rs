@@ -28,7 +28,7 @@ fn stays(world: &mut World, task: TaskId) -> bool {
 
 #[test]
 fn a_result_outlasts_all_attempts_of_all_followers() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let first = run(&mut world, brief(), done("1"));
     let [follower, other] = [first; 2].map(|first| follow(&mut world, first));
     world.cancel(other);
@@ -53,7 +53,7 @@ fn an_old_cluster_pins_nothing() {
 
 #[test]
 fn other_records_give_way_in_the_place_of_a_pinned_one() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let [first, second] = ["1", "2"].map(|output| run(&mut world, task(), done(output)));
     let next = |world: &World| world.state.parts().tasks.next_to_evict(Quota(0), 0);
     let follower = follow(&mut world, first);
@@ -70,7 +70,7 @@ fn other_records_give_way_in_the_place_of_a_pinned_one() {
 
 #[test]
 fn a_pinned_member_outlasts_its_job() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let on_job = |action| Operation::Job(JobRef::new("j", None), action);
     world.client(on_job(JobAction::Open(Box::new(NewJob::new()))));
     world.client(on_job(JobAction::Add { first: 1, tasks: vec![JobTask::new(brief().into(), "")] }));

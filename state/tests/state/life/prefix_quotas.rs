@@ -51,7 +51,7 @@ fn named_data(world: &mut World) -> Vec<Operation> {
 #[test]
 fn the_sums_follow_any_work() {
     for seed in 0..20 {
-        let (mut world, mut dice) = (World::with_version(Version::NEWEST), Dice(seed));
+        let (mut world, mut dice) = (World::dated(), Dice(seed));
         world.client(quota_of("a", Some(50_000)));
         world.start_job(JobSetting::Keep(Some(Duration::ZERO)), vec![TaskPlan::default(); 3]);
         for _ in 0..150 {
@@ -82,7 +82,7 @@ fn the_sums_follow_any_work() {
 #[test]
 fn all_data_with_a_name_counts_whenever_the_quota_is_set() {
     for is_set_first in [true, false] {
-        let mut world = World::with_version(Version::NEWEST);
+        let mut world = World::dated();
         if is_set_first {
             world.client(quota_of("a", Some(1 << 20)));
         }
@@ -123,7 +123,7 @@ fn a_full_prefix_refuses_named_data_since_version_10() {
 
 #[test]
 fn running_attempts_cannot_fill_the_cluster() {
-    let (mut world, large) = (World::with_version(Version::NEWEST), Bytes::from(vec![0; MAX_VALUE]));
+    let (mut world, large) = (World::dated(), Bytes::from(vec![0; MAX_VALUE]));
     world.client(Operation::SetQuota(Quota(64 << 20)));
     world.client(quota_of("a", Some(1 << 20)));
     let tasks = Vec::from_iter((0..80).map(|_| world.submit(task())));
@@ -144,7 +144,7 @@ fn running_attempts_cannot_fill_the_cluster() {
 
 #[test]
 fn the_work_that_a_task_causes_has_its_submitter() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let mut parent = TaskDefinition::from(TaskSpec { retries: 0, ..task() });
     parent.options.on_failure = Some(TaskDefinition::from(task()).into());
     let open = Operation::Job(JobRef::new("job", None), JobAction::Open(Box::new(NewJob::new())));
@@ -170,7 +170,7 @@ fn the_work_that_a_task_causes_has_its_submitter() {
 
 #[test]
 fn a_full_prefix_takes_effects_but_no_replays_and_no_runs() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     let [dead, running] = [(); 2].map(|()| world.submit(task()));
     let fences = [dead, running].map(|id| world.assign(id, 1));
     world.client(quota_of("a", Some(0)));
@@ -193,7 +193,7 @@ fn a_full_prefix_takes_effects_but_no_replays_and_no_runs() {
 
 #[test]
 fn the_quotas_are_bounded() {
-    let mut world = World::with_version(Version::NEWEST);
+    let mut world = World::dated();
     for invalid in [quota_of("", Some(1)), quota_of("a", Some(u64::MAX))] {
         assert_eq!(code_of(world.client(invalid)), RefusalCode::PREFIX_SETTING);
     }

@@ -75,7 +75,7 @@ impl World {
 }
 
 fn newest() -> World {
-    World::with_version(Version::NEWEST)
+    World::dated()
 }
 
 /// Returns a cluster with a job, whose only member has the task 1.

@@ -28,7 +28,7 @@ impl BundleFiles for Disk {
 
 impl Archived {
     fn new(mode: ArchiveMode) -> Self {
-        let mut this = Self { world: World::with_version(Version::NEWEST), disk: Disk::default() };
+        let mut this = Self { world: World::dated(), disk: Disk::default() };
         this.configure(mode, 1 << 30);
         this
     }
