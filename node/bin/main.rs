@@ -150,7 +150,6 @@ fn exit_code(result: Result<Exit, Diagnostic>, frame: &CommandFrame) -> ExitCode
             exit.into()
         }
         Err(diagnostic) => {
-            let diagnostic = usage::with_upgrade_hint(diagnostic);
             frame.output.error(&diagnostic);
             Exit::from(diagnostic.code).into()
         }
@@ -162,7 +161,6 @@ fn exit_code(result: Result<Exit, Diagnostic>, frame: &CommandFrame) -> ExitCode
 /// Runs `tenure step`. Its error is one line, because the last line on stderr becomes the error of the task.
 async fn step(args: steps::script::Args, frame: &CommandFrame) -> Exit {
     args.start(frame).await.unwrap_or_else(|diagnostic| {
-        let diagnostic = usage::with_upgrade_hint(diagnostic);
         frame.output.error_in_one_line(&diagnostic);
         Exit::from(diagnostic.code)
     })

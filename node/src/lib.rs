@@ -135,7 +135,6 @@
 
 #[doc(hidden)]
 pub mod cluster;
-mod compat;
 mod files;
 #[cfg(test)]
 mod fixtures;

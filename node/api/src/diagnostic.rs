@@ -15,6 +15,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use protocol::text::abridged;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::escaping::line;
@@ -38,6 +39,8 @@ use crate::escaping::line;
 pub struct Diagnostic {
     /// The machine-readable error code.
     pub code: Code,
+    /// The exact reason, if programs must tell it from other errors with the same code.
+    pub reason: Option<ErrorReason>,
     /// The error message, in lower case and without a full stop.
     pub message: String,
     /// The causes, one per line, for example one for each address that was tried.
@@ -127,6 +130,28 @@ pub enum Code {
     Forbidden,
 }
 
+/// A machine-readable reason, which tells an error from others with the same [`Code`].
+///
+/// ```
+/// use tenure::diagnostic::{Code, Diagnostic, ErrorReason};
+///
+/// let full = Diagnostic::new(Code::Quota, "512 MiB are in use").because(ErrorReason::ClusterFull);
+/// assert_eq!(full.to_problem()["reason"], "cluster-full");
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ErrorReason {
+    /// The cluster or a prefix has reached a quota. The request may succeed when data is removed or has expired.
+    ClusterFull,
+    /// The task already has the maximum number of steps.
+    TooManySteps,
+    /// The request has used plain HTTP at an address that requires HTTPS.
+    HttpsRequired,
+    /// An HTTP request has reached the port for links between nodes.
+    LinkPort,
+}
+
 impl Diagnostic {
     /// Creates a diagnostic with a message and no further details. A message above 8 KiB is cut in the middle.
     ///
@@ -139,7 +164,21 @@ impl Diagnostic {
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         let message = bounded(message);
-        Self { code, message, causes: Vec::new(), hint: None, maybe_applied: false, master: None }
+        Self { code, reason: None, message, causes: Vec::new(), hint: None, maybe_applied: false, master: None }
+    }
+
+    /// Sets the reason.
+    #[must_use]
+    pub fn because(mut self, reason: ErrorReason) -> Self {
+        self.reason = Some(reason);
+        self
+    }
+
+    /// Returns true if a node has refused the request because it requires HTTPS or a token.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_protected(&self) -> bool {
+        self.code == Code::Unauthorized || self.reason == Some(ErrorReason::HttpsRequired)
     }
 
     /// Adds a cause. At most 16 causes are kept.
@@ -243,6 +282,7 @@ impl Diagnostic {
             "status": self.status(),
             "detail": self.message,
             "code": self.code.as_str(),
+            "reason": self.reason,
             "causes": self.causes,
             "hint": self.hint,
             "retryable": self.is_retryable(),
@@ -272,6 +312,8 @@ impl Diagnostic {
         let causes = problem.get("causes").and_then(Value::as_array).into_iter().flatten();
         Self {
             code,
+            // A later release may have further reasons.
+            reason: problem.get("reason").and_then(|reason| ErrorReason::deserialize(reason).ok()),
             message: text("detail").unwrap_or_else(|| format!("the node answered {status}")),
             causes: causes.filter_map(Value::as_str).take(CAUSES_MAX).map(str::to_owned).collect(),
             hint: text("hint"),
@@ -478,7 +520,7 @@ mod tests {
 
     #[test]
     fn a_problem_document_comes_back_as_the_same_diagnostic() {
-        let before = no_quorum().master(Some("n2".into()));
+        let before = no_quorum().master(Some("n2".into())).because(ErrorReason::ClusterFull);
         let body = serde_json::to_vec(&before.to_problem()).unwrap();
         assert_eq!(Diagnostic::from_problem(before.status(), &body), before);
     }

@@ -112,8 +112,7 @@ impl<A> Request<A> {
         self
     }
 
-    /// Lets the client repeat a claim, or a write to keys or a queue, under a random idempotency key. With nodes that
-    /// are too old for that, the request is sent like any other write.
+    /// Lets the client repeat a claim, or a write to keys or a queue, under a random idempotency key.
     #[must_use]
     pub fn with_random_key(mut self) -> Self {
         self.gets_key = true;
@@ -133,7 +132,7 @@ impl<A> Request<A> {
             .method(self.method.clone())
             .uri(format!("{origin}{}", self.path))
             .header("x-timeout-ms", limit.as_millis().to_string())
-            .header(http::header::USER_AGENT, HeaderValue::from_static("tenure"))
+            .header(http::header::USER_AGENT, HeaderValue::from_static(concat!("tenure/", env!("CARGO_PKG_VERSION"))))
             // Without this header, a proxy may use any compression (RFC 9110, 12.5.3).
             .header(http::header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))
             .body(Full::new(self.body.clone()))

@@ -145,13 +145,10 @@ async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     require_complete(lost, file)
 }
 
-/// Requests a backup, even an incomplete one. A node of an earlier release does not know that parameter.
+/// Requests a backup, even an incomplete one.
 async fn open_backup(cluster: &Cluster) -> Result<Download, Diagnostic> {
     let request = status::BACKUP.request((), &BackupQuery { allow_incomplete: true });
-    match cluster.open(request.target()).await {
-        Err(error) if api::compat::is_unknown_parameter(&error) => cluster.open(&status::BACKUP.path(())).await,
-        download => download,
-    }
+    cluster.open(request.target()).await
 }
 
 /// Returns an error if a backup lacks archived results of which the cluster could supply no copy.

@@ -31,7 +31,6 @@ mod settings;
 use std::time::Duration;
 
 use api::client::Cluster;
-use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::contexts;
 use cli::shell::exit::Exit;
@@ -130,7 +129,7 @@ fn unreached(error: &Diagnostic, client: &Cluster, expects_cluster: bool) -> Fin
         _ if expects_cluster => FindingLevel::Fault,
         Code::Unreachable => FindingLevel::Ok,
         // A node runs here, and this user has no credentials for it.
-        _ if compat::is_protected(error) => FindingLevel::Note,
+        _ if error.is_protected() => FindingLevel::Note,
         _ => FindingLevel::Fault,
     };
     let finding = Finding::new(level, "cluster", client.nodes().join(", "), &error.message).should_be("a node");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::cluster::monitoring;
-use api::compat;
+use api::diagnostic::ErrorReason;
 use futures_util::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -72,9 +72,9 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> PeerProgra
 pub(super) async fn identify(address: &str, client: &Cluster) -> PeerProgram {
     let client = Cluster::new([address.to_owned()]).timeout(client.call_timeout());
     match client.send_to(address, monitoring::OVERVIEW.at(())).await {
-        Ok(reply) if compat::is_overview(&reply.body) => PeerProgram::Http,
-        Err(error) if compat::is_link_port(&error) => PeerProgram::Node,
-        Err(error) if compat::is_protected(&error) => PeerProgram::Http,
+        Ok(reply) if reply.body.starts_with(b"This is Tenure") => PeerProgram::Http,
+        Err(error) if error.reason == Some(ErrorReason::LinkPort) => PeerProgram::Node,
+        Err(error) if error.is_protected() => PeerProgram::Http,
         _ => PeerProgram::Unknown,
     }
 }

@@ -2,13 +2,9 @@
 //!
 //! clap parses the command line. If that fails, `with_tip` improves clap's error, and `print` shows it. For example,
 //! `tenure map echo {}` gets the tip to put `--` before the command. A *verb* is a subcommand, such as `map`.
-//!
-//! A valid command can also fail because the node is too old to know it. `with_upgrade_hint` explains that error.
 
 use std::ffi::OsString;
 
-use api::compat;
-use api::diagnostic::Diagnostic;
 use api::escaping;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -143,17 +139,6 @@ fn tip_for_list(verb: &Command, words: &[String]) -> Option<String> {
     };
     let wants_list = words.iter().any(|word| word == "ls" || word == "list");
     wants_list.then(|| format!("to list the names in use, run 'tenure right ls {kind}'"))
-}
-
-/// Adds a hint to the response of a node that is too old for a command.
-pub(crate) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
-    if compat::is_unknown_parameter(&error) {
-        return error.hint("upgrade the node, which runs an earlier release without this flag; see `tenure node ls`");
-    }
-    if compat::is_unknown_path(&error) && error.hint.is_none() {
-        return error.hint("the node may run an earlier release without this command; see `tenure node ls`");
-    }
-    error
 }
 
 /// The number of leading characters, including the dashes, that two flags must share to count as forms of one word,

@@ -10,7 +10,6 @@
 pub mod access;
 pub mod actors;
 pub mod cluster;
-mod compat;
 pub mod coordination;
 pub mod keys;
 pub mod shell;

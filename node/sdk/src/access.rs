@@ -29,8 +29,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if there is already a token of this name, or if a node of the cluster is too old to support
-    /// this call; see [`Error`].
+    /// [`Error::Invalid`] if there is already a token of this name; see [`Error`].
     pub async fn create_token(
         &self,
         name: impl Into<String>,
@@ -44,7 +43,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if a node of the cluster is too old to support this call; see [`Error`].
+    /// See [`Error`].
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Error> {
         self.tokens_with(None).await
     }

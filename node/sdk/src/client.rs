@@ -5,8 +5,8 @@
 //! its own methods to [`Client`] in its own module.
 //!
 //! Take `client.quota()` as an example. It passes a `Query` to `read`, which, like `write`, is in the module
-//! `internals`. The request becomes a `CallWork`, called *work* here. `call` adapts the work to an older cluster if
-//! necessary, and `send` passes it to the `Backend`, which reaches the cluster. The `Answer` that comes back is an enum
+//! `internals`. The request becomes a `CallWork`, called *work* here. `call` checks that the cluster's version supports
+//! the work, and `send` passes it to the `Backend`, which reaches the cluster. The `Answer` that comes back is an enum
 //! of all possible responses, and `try_into` extracts the expected one.
 //!
 //! # Invariants
@@ -16,9 +16,9 @@
 //! * A read sees everything that was acknowledged before it began, unless the method is called `stale`.
 //! * Dropping a future of a client ends the wait, but does not cancel the write.
 
-mod compat;
 mod internals;
 pub mod polling;
+mod version;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +36,8 @@ use protocol::version::Version;
 use protocol::{NodeId, Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
-use self::compat::SeenVersion;
 pub use self::internals::ClientInternals;
+use self::version::SeenVersion;
 use crate::actors::{Outbox, Received};
 use crate::coordination::pause::Pause;
 use crate::coordination::session::Session;
@@ -125,7 +125,7 @@ impl Client {
 /// The data that all clients of one backend share.
 #[derive(Default)]
 struct SharedCaches {
-    /// The cluster version as far as it is known, which tells whether a call must be adapted to an older cluster.
+    /// The cluster version as far as it is known.
     version: SeenVersion,
     /// The replies of actors that this process has received and not yet confirmed.
     received: Received,
@@ -291,7 +291,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if a node of the cluster is too old to support this call; see [`Error`].
+    /// See [`Error`].
     pub async fn quota(&self) -> Result<Room, Error> {
         Ok(self.read(Query::Room).await?.try_into()?)
     }
@@ -301,8 +301,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the quota is out of range, or if a node of the cluster is too old to support this call;
-    /// see [`Error`].
+    /// [`Error::Invalid`] if the quota is out of range; see [`Error`].
     pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
         Ok(self.write(Operation::SetQuota(Quota(bytes))).await?.try_into()?)
     }
@@ -313,7 +312,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn prefix_quotas(&self) -> Result<Vec<PrefixQuota>, Error> {
-        Ok(self.read_if_known::<Vec<PrefixQuota>>(Query::PrefixQuotas).await?.unwrap_or_default())
+        self.read_as(Query::PrefixQuotas).await
     }
 
     /// Limits the total size, in bytes, of the tasks, jobs and keys whose names begin with a prefix. `None` clears the
@@ -321,8 +320,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the prefix is empty or overlaps another one with a quota, if 256 prefixes already have a
-    /// quota, or if the cluster is too old to support this call; see [`Error`].
+    /// [`Error::Invalid`] if the prefix is empty or overlaps another one with a quota, or if 256 prefixes already have
+    /// a quota; see [`Error`].
     pub async fn set_prefix_quota(&self, prefix: impl Into<String>, bytes: Option<u64>) -> Result<(), Error> {
         Ok(self.write(Operation::SetPrefixQuota { prefix: prefix.into(), bytes }).await?.try_into()?)
     }
@@ -448,11 +447,11 @@ impl Client {
         Self { shared: Arc::default(), ..self.clone() }
     }
 
-    /// Sends work. If the cluster may be too old for it, the work is first adapted to the cluster's version.
-    async fn call(&self, mut work: CallWork, mut timeout: Duration) -> Result<Answer, Error> {
-        if !self.memo.version.covers(compat::needed_by(&work)) {
+    /// Sends work, unless it needs an upgrade of the cluster that has not finished.
+    async fn call(&self, work: CallWork, mut timeout: Duration) -> Result<Answer, Error> {
+        if !self.memo.version.covers(version::needed_by(&work)) {
             let began = tokio::time::Instant::now();
-            work = Box::pin(compat::adapt(self, work, timeout)).await?;
+            Box::pin(version::check(self, &work, timeout)).await?;
             timeout = timeout.saturating_sub(began.elapsed());
         }
         self.send(work, timeout).await

@@ -12,7 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use actors::links::cluster::StoredAnswer;
-use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
+use api::diagnostic::{Code, Diagnostic, ErrorReason, RETRY_AFTER};
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
 use protocol::state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_MAILBOX, MAX_REPLY_BYTES, unit_of};
@@ -20,9 +20,9 @@ use protocol::state::{ActorFailure, RefusalCode, Refused, Room, Submitted, Unexp
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId, TaskId};
 
-use crate::compat::remedies::has_remedy;
-use crate::compat::wording::reworded;
 use crate::job_refusal::JobRefusal;
+use crate::migration::remedies::{has_remedy, is_cluster_full};
+use crate::migration::wording::reworded;
 use crate::refusal::{hint_for_full_task_share, in_words};
 use crate::step_refusal::StepRefusal;
 
@@ -269,6 +269,15 @@ impl Error {
     pub fn retry_after(&self) -> Option<Duration> {
         (self.is_retryable() && !self.maybe_applied()).then_some(RETRY_AFTER)
     }
+
+    fn reason(&self) -> Option<ErrorReason> {
+        match self {
+            Self::Quota(why) if is_cluster_full(why) => Some(ErrorReason::ClusterFull),
+            Self::Step(StepRefusal::ManySteps) => Some(ErrorReason::TooManySteps),
+            Self::Partly { why, .. } | Self::PartlyRetried { why, .. } => why.reason(),
+            _ => None,
+        }
+    }
 }
 
 impl StartError {
@@ -389,7 +398,8 @@ impl From<Error> for Diagnostic {
             Error::OutputUnavailable(_) => Code::NotFound,
             Error::OutputLost(_) | Error::ResultLost(_) => Code::Compacted,
         };
-        let diagnostic = Self::new(code, error.to_string()).maybe_applied(error.maybe_applied());
+        let diagnostic =
+            Self { reason: error.reason(), ..Self::new(code, error.to_string()) }.maybe_applied(error.maybe_applied());
         match error {
             Error::NoQuorum { master, maybe_applied, .. } => {
                 diagnostic.master(master.map(|node| node.to_string())).hint(if maybe_applied {
@@ -477,7 +487,7 @@ pub(crate) fn full(room: &Room, waiting: u64) -> Option<Diagnostic> {
     let mib = |bytes: u64| grouped(bytes.div_ceil(1024 * 1024));
     let (waiting, taken, limit) = (grouped(waiting), mib(room.backlog), mib(room.backlog_limit));
     let message = format!("the cluster is full: {waiting} tasks wait and take {taken} of {limit} MiB");
-    Some(Diagnostic::new(Code::Busy, message).hint(
+    Some(Diagnostic::new(Code::Busy, message).because(ErrorReason::ClusterFull).hint(
         "try again when some of them have ended; more workers help, `tenure task purge` removes waiting tasks, and \
          an operator can raise the limit with `tenure quota SIZE`",
     ))
@@ -518,6 +528,16 @@ mod tests {
     use protocol::state::bounds::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
 
     use super::*;
+
+    #[test]
+    fn errors_with_the_same_code_have_different_reasons() {
+        let reason = |error: Error| Diagnostic::from(error).reason;
+        let quota = |text: &str| Error::from(Refused::Quota(text.into()));
+        assert_eq!(reason(quota("the cluster is full: it has 9 nodes")), Some(ErrorReason::ClusterFull));
+        assert_eq!(reason(quota("the kind `a` is draining")), None);
+        assert_eq!(reason(Error::Step(StepRefusal::ManySteps)), Some(ErrorReason::TooManySteps));
+        assert_eq!(reason(Error::Step(StepRefusal::ManyUndos)), None);
+    }
 
     #[test]
     fn a_long_quotation_is_cut_and_the_reason_stays() {

@@ -9,7 +9,6 @@ pub mod actors;
 mod canonical;
 pub mod client;
 pub mod cluster;
-pub mod compat;
 pub mod coordination;
 pub mod error;
 #[doc(hidden)]
@@ -17,6 +16,7 @@ pub mod fixtures;
 pub mod handler;
 pub mod job_refusal;
 pub mod keys;
+pub mod migration;
 pub mod os;
 mod refusal;
 pub mod remote;

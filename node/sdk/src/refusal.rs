@@ -200,7 +200,7 @@ pub(crate) fn hint_for_full_task_share(message: &str) -> Option<String> {
 }
 
 /// Returns the message for a request beyond the quota of a prefix. Clients wait for free quota if a message says "the
-/// cluster is full" ([`api::compat::is_cluster_full`]), so a request that can never fit gets another message.
+/// cluster is full" (see `migration::remedies`), so a request that can never fit gets another message.
 fn full_prefix_message(Refusal { prefix, prefix_quota, quota, number, .. }: &Refusal) -> String {
     let limit = format!("the prefix `{}`, whose quota is {}", prefix.escape_debug(), memory_text(*prefix_quota));
     let raise =

@@ -38,7 +38,6 @@ use sdk::client::ClientInternals as _;
 
 use crate::cluster::node_access::{Member, NodeAccess, NodeIdentity, Presence, name_of};
 use crate::cluster::waiting;
-use crate::compat;
 
 /// One condition of readiness.
 pub(crate) struct ReadinessCheck {
@@ -198,11 +197,8 @@ fn zookeeper_failure(node: &dyn NodeAccess, status: &Status) -> Option<Diagnosti
     }
     let unready = |why: &str| Diagnostic::new(Code::NoQuorum, format!("ZooKeeper's clients are not served yet: {why}"));
     Some(match status.part {
-        Part::Outside => unready("this node does not hold the log").hint(
-            "leave out --zookeeper if this node joined with a token, or if it is not a voter and the master runs \
-             release 0.4.0 or earlier: such a node does not receive the log",
-        ),
-        _ if compat::lacks_tree(status) && status.has_caught_up => compat::no_tree(),
+        Part::Outside => unready("this node does not hold the log")
+            .hint("leave out --zookeeper: a node that joined with a token does not receive the log"),
         _ => unready("this node is catching up with the log"),
     })
 }

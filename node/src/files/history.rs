@@ -15,8 +15,7 @@
 //! * Searching: `complete` calls `search_voters`, and merges the pages of the voters into the local page.
 //! * Leaving: `hand_over` sends `Fill` to all voters, which then call `fill_from` with the leaving node as the source.
 //!
-//! `answer` handles the requests of all three from other nodes. No gaps are filled or handed over until the cluster
-//! version supports the exchange of files between nodes (`exchanges_files`).
+//! `answer` handles the requests of all three from other nodes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -116,7 +115,7 @@ impl ClusterHistory {
 
     /// Returns when a voter has filled its gaps from this node.
     pub(crate) async fn hand_over(&self) -> Result<(), String> {
-        if !self.enabled_handle().is_ok_and(HistoryHandle::has_files) || !self.peers.exchanges_files().await {
+        if !self.enabled_handle().is_ok_and(HistoryHandle::has_files) {
             return Ok(());
         }
         let mut offers = Vec::new();
@@ -176,7 +175,7 @@ impl ClusterHistory {
 
     async fn gaps_to_fill(&self, handle: &HistoryHandle) -> GapsToFill {
         let gaps = handle.wanted().await.unwrap_or_default();
-        if gaps.is_empty() || !self.peers.exchanges_files().await {
+        if gaps.is_empty() {
             return GapsToFill::default();
         }
         let mut sources = self.peers.voters().await;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use actors::links::cluster::{FileAnswer, FileQuestion, StoredAnswer, StoredQuestion};
+use actors::links::cluster::{FileAnswer, FileQuestion};
 use protocol::NodeId;
 use protocol::files::{Backlog, Input, MaintenancePass};
 use tokio::time::{Instant, timeout_at};
@@ -18,9 +18,6 @@ use super::{CONCURRENT_NODES, Files, join_limited};
 impl Files {
     /// Starts or polls a pass on any node, including this one. Waits up to a second for the pass to end.
     pub(crate) async fn poll_pass(&self, node: NodeId, pass: MaintenancePass, round: u64) -> Result<Backlog, String> {
-        if pass == MaintenancePass::HandOver && !self.peers.exchanges_files().await {
-            return Box::pin(self.backlog_before_upgrade(node)).await;
-        }
         if node == self.peers.me {
             return Ok(self.poll_own_pass(pass, round).await);
         }
@@ -64,17 +61,6 @@ impl Files {
             if !backlog.is_working {
                 return backlog.obstacle.map_or(Ok(()), Err);
             }
-        }
-    }
-
-    /// Returns the hand-over backlog in a cluster that is too old to copy files: all outputs of the node remain.
-    async fn backlog_before_upgrade(&self, node: NodeId) -> Result<Backlog, String> {
-        match self.answer_stored(node, StoredQuestion::Count).await {
-            StoredAnswer::Count(files) => {
-                let obstacle = "outputs are copied only after the upgrade of all nodes to release 0.9.0 or later";
-                Ok(Backlog { files, obstacle: (files > 0).then(|| obstacle.into()), ..Backlog::default() })
-            }
-            _ => Err(format!("{} does not answer", self.peers.name_of(node))),
         }
     }
 }

@@ -17,9 +17,6 @@ use protocol::files::{VoterDetails, VoterFacts};
 use protocol::state::{Query, RosterView, WorkerView};
 use protocol::{Incarnation, NodeId};
 use sdk::client::{Client, ClientInternals as _};
-use tokio::time::timeout;
-
-use crate::compat;
 
 /// A node's view of the other nodes, and its connections to them. Cheap to clone.
 #[derive(Clone)]
@@ -71,18 +68,6 @@ impl Peers {
         Self { me, client, directory, exchange, cached_voters: Arc::default(), failures: Arc::default() }
     }
 
-    /// Returns true if the cluster version is known to support the exchange of files. Once that is true, the check
-    /// needs no request.
-    pub(crate) async fn exchanges_files(&self) -> bool {
-        timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
-    }
-
-    /// Returns true if the cluster version is known to support `FileLocation::Unknown`, with which a node responds if
-    /// its output store has failed.
-    pub(super) async fn has_unknown_locations(&self) -> bool {
-        timeout(TIMEOUT, compat::has_unknown_file_locations(&self.client)).await == Ok(Ok(true))
-    }
-
     /// Returns the other voters, as far as they are known.
     pub(crate) async fn voters(&self) -> Vec<NodeId> {
         self.known_voters().await.unwrap_or_default()
@@ -109,9 +94,6 @@ impl Peers {
 
     /// Reads the facts that decide where files are copied. The drained workers and the zones are read through `client`.
     pub(super) async fn voter_facts(&self, client: Client) -> VoterFacts {
-        if !self.exchanges_files().await {
-            return VoterFacts::default();
-        }
         let (others, details) = tokio::join!(self.read_voters(), read_details(client.timeout(TIMEOUT)));
         VoterFacts { exchanges_files: true, others, details }
     }
@@ -133,9 +115,6 @@ impl Peers {
         let (true, Some(exchange)) = (is_up, &self.exchange) else {
             return Err(format!("node {name} does not answer"));
         };
-        if !self.exchanges_files().await {
-            return Err(format!("node {name} exchanges no files until all nodes run this release"));
-        }
         exchange.ask_files((node, link), question).await.map_err(|why| format!("node {name} does not answer: {why}"))
     }
 
@@ -181,13 +160,13 @@ impl Peers {
 
 /// Reads which workers are drained, and the zone of each voter. Returns `None` if a read fails.
 async fn read_details(client: Client) -> Option<VoterDetails> {
-    let (pauses, voters) = tokio::join!(client.pauses(), client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes));
-    let voters = voters.ok()?.unwrap_or_default();
+    let (pauses, voters) = tokio::join!(client.pauses(), client.read_as::<Vec<WorkerView>>(Query::VoterNodes));
+    let voters = voters.ok()?;
     let zones = voters.iter().filter_map(|voter| Some((voter.node, voter.offer.zone()?.to_owned()))).collect();
     Some(VoterDetails { drained: pauses.ok()?.workers, zones })
 }
 
-/// Time limit for reading the version, the voters or the drains.
+/// Time limit for reading the voters or the drains.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for which a node is tried last after it has failed to respond.

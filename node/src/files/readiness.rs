@@ -32,8 +32,7 @@ impl Files {
     pub(super) async fn await_first_files(self: Arc<Self>) {
         let mut mastership = self.mastership.clone();
         let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();
-        // An older cluster version exchanges no files, so there is nothing to wait for.
-        if is_voter && self.peers.exchanges_files().await {
+        if is_voter {
             // The node fetches the task history from its peers only when it knows which tasks were erased. This input
             // makes the state machine for files read that list.
             self.step(Input::JoinedLog);

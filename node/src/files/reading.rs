@@ -82,18 +82,13 @@ impl Files {
                 let local_result = self.read_disk(id, offset).await;
                 if has_bytes(&local_result) {
                     stored_answer(local_result)
-                } else if self.peers.exchanges_files().await {
+                } else {
                     let found = self.read_elsewhere(Some(named), id, offset, local_result).await;
                     if !has_bytes(&found) && !is_store_outage(&found) {
                         // Tells the machine that no location has supplied the output.
                         self.step(Input::Missed(attempt.task));
                     }
                     stored_answer(found)
-                } else if named == self.peers.me {
-                    // The cluster version is not known to support copies of files, so only the writer is asked.
-                    stored_answer(local_result)
-                } else {
-                    self.forward(named, question).await
                 }
             }
             StoredQuestion::Count if named == self.peers.me => {
@@ -118,7 +113,6 @@ impl Files {
             Some(peer) if peer.is_up => Ok(peer),
             Some(peer) if peer.has_left => Err(format!("its node {} has left the cluster", peer.name)),
             Some(peer) => Err(format!("its node {} does not answer", peer.name)),
-            // The command line of release 0.9.0 compares the end of this message.
             None => Err(format!("its node {} is not in the cluster", short(named))),
         }
     }
@@ -272,11 +266,6 @@ impl Files {
 
     /// Counts the locations of each file. Each file is paired with the node that its task's result names.
     pub(crate) async fn copies(&self, files: &[(NodeId, FileRef)]) -> Vec<Copies> {
-        // The cluster version is not known to support copies of files, so each file is assumed to be at its writer.
-        if !self.peers.exchanges_files().await {
-            return vec![Copies::One; files.len()];
-        }
-
         // This node and the voters are asked about all files. Any other node is asked only about the files it wrote.
         let mut asked_for_all_files = self.peers.voters().await;
         asked_for_all_files.push(self.peers.me);
@@ -350,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_file_is_lost_or_damaged_only_if_all_places_have_answered() {
-        // This is the text with which released nodes report an outage of the store.
+        // This is the text with which nodes report an outage of the store.
         let outage = Err("the store cannot be read (away)".into());
         let rising: [ReadResult; 5] =
             [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), outage, Ok(Some("text".into()))];

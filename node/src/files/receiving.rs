@@ -114,14 +114,7 @@ impl Files {
         let foreign = self.foreign_attempts(caller, &files).await?;
         let is_permitted = |file: &FileRef| !foreign.contains(&file.id.attempt);
         let permitted = Vec::from_iter(files.iter().copied().filter(is_permitted));
-        let locations = self.confirm(caller, permitted, intent).await?;
-        // Nodes of earlier releases cannot decode `Unknown`, so it becomes `No` until the cluster is upgraded.
-        let hides_unknown =
-            locations.contains(&FileLocation::Unknown) && !Box::pin(self.peers.has_unknown_locations()).await;
-        let mut locations = locations.into_iter().map(|found| match found {
-            FileLocation::Unknown if hides_unknown => FileLocation::No,
-            found => found,
-        });
+        let mut locations = self.confirm(caller, permitted, intent).await?.into_iter();
         // The response has one location for each file in the request. A file that the caller may not access gets `No`.
         let location = |file| if is_permitted(file) { locations.next() } else { None }.unwrap_or(FileLocation::No);
         Ok(files.iter().map(location).collect())

@@ -184,11 +184,8 @@ impl Files {
         history_result
     }
 
-    /// Reads the cluster's list of erased tasks. A cluster version without the exchange of files has no such list.
+    /// Reads the cluster's list of erased tasks.
     async fn erasures(&self, after: u64, consistency: Consistency) -> Result<Erasures, String> {
-        if consistency == Consistency::Stale && !self.peers.exchanges_files().await {
-            return Err("the cluster has no list of erased tasks yet".into());
-        }
         let answer = self.client(consistency).read(Query::Erasures { after }).await.map_err(|it| it.to_string())?;
         Erasures::try_from(answer).map_err(|error| sdk::error::Error::from(error).to_string())
     }

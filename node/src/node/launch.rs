@@ -65,7 +65,6 @@ use crate::cluster::reach::WithoutGossip;
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::self_check::SelfCheck;
 use crate::cluster::{gossip, joining, member_file, secrets, unheard_voters, waiting};
-use crate::compat::schedule_ticker;
 use crate::files::history::ClusterHistory;
 use crate::files::peers::Peers;
 use crate::files::store::Store;
@@ -339,10 +338,6 @@ impl Node {
         let client = Client::new(Arc::new(local), plan.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         service_thread.spawn("the watch of attached tasks", attachment_requests.serve(client.clone()));
-        service_thread.spawn(
-            "the schedule ticker",
-            schedule_ticker::run(client.clone(), identity.node, node_runtime.mastership()),
-        );
         watch_client_processes(identity.node, &client, &service_thread);
         let is_leaving = AtomicBool::new(false);
         let (probe, mastership) = (node_runtime.probe(), node_runtime.mastership());

@@ -46,7 +46,6 @@ use protocol::state::{FailureCause, Outcome, Parent};
 use protocol::wire::MAX_VALUE;
 use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, GRACE, RunOrder};
 use sdk::client::Client;
-use sdk::compat;
 use sdk::handler::exec;
 use sdk::handler::lease::SharedLease;
 use sdk::handler::reports::{Reports, store_delay};
@@ -179,10 +178,7 @@ impl Handlers {
 
     /// Starts an attempt. `finish` is called when the attempt ends without being stopped.
     pub(crate) fn start(&self, run: RunOrder, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
-        // In cluster version 3, the attempts of external workers are granted to the node itself. They arrive here with
-        // a task type for which the node has no handler.
-        let relaying_handler = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
-        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relaying_handler) else {
+        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned() else {
             // This should not happen, because the worker offers exactly these kinds.
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
@@ -232,16 +228,7 @@ impl Handlers {
             let Some(client) = prevents_start.run_until_cancelled(client.wait()).await.cloned() else { return };
             // While the handler waits for other tasks through this client, the worker may use its slot.
             let client = client.lending(work.slot.clone());
-            let span = if is_tracing {
-                // An attempt that loses its grant meanwhile must not begin.
-                let Some(span) = prevents_start.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await
-                else {
-                    return;
-                };
-                span
-            } else {
-                AttemptSpan::default()
-            };
+            let span = if is_tracing { AttemptSpan::begin(&run) } else { AttemptSpan::default() };
 
             // Build the handler's context, with the worker's lease, the attempt's reports and its trace. Then run the
             // handler within the span.
@@ -287,10 +274,7 @@ impl Handlers {
             // Report the end.
             drop(registration);
             match (end, attachments) {
-                (Some(HandlerEnd::Reported(outcome)), _) => {
-                    // `readable` removes the cause from a failure if the master may be too old to read it.
-                    finish(compat::attempts::readable(cx.client(), outcome).await)
-                }
+                (Some(HandlerEnd::Reported(outcome)), _) => finish(outcome),
                 // A stopped attempt reports no outcome, but a cancelled task retains its output so far.
                 (Some(HandlerEnd::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
                 _ => {}
@@ -477,7 +461,7 @@ impl actors::Executor for Handlers {
 
     fn relay(&self, worker: Address, run: RunOrder, done: actors::ResultReporter) {
         let Some(workers) = &self.http_workers else { return };
-        let (handler, timing) = workers.handler(&run.grant, Some(worker));
+        let (handler, timing) = workers.handler(&run.grant, worker);
         let is_brought = workers.is_brought(worker, run.grant.fence);
         let work = HandlerRun { handler, slot: Slot::default(), timing: Some(timing), is_brought };
         self.spawn(run, work, move |outcome| done.finish(outcome));

@@ -22,10 +22,6 @@
 //! A program can move to another node and keep its attempts. Its time at one node is a *stay*, and an `Address`
 //! identifies one stay.
 //!
-//! In cluster version 3, a program gets no session. The node offers the program's task types and slots together with
-//! its own, so the attempts are granted to the node. Such a program is called a *share*. It has no address, so `None`
-//! in place of an `Address` stands for all shares.
-//!
 //! # Invariants
 //!
 //! * An attempt belongs to one worker at a time. After the worker has lost it, its result is refused.
@@ -47,7 +43,7 @@ use bytes::Bytes;
 use futures_util::future::select_all;
 use parking_lot::Mutex;
 use protocol::sorting::CollectTree as _;
-use protocol::state::{Resources, TokenHash, WorkerOffer};
+use protocol::state::{TokenHash, WorkerOffer};
 use protocol::worker::{Address, Handout, HandoutInput, Input, Loan, OutsideInput, PollFacts, Unreported};
 use protocol::{Fence, NodeId};
 use sdk::handler::task_cx::TaskCxInternals as _;
@@ -57,23 +53,19 @@ use tokio::sync::{Notify, oneshot};
 use self::attempts::RelayedAttempts;
 pub(crate) use self::polls::Poll;
 use self::recent_exchanges::RecentExchanges;
+use self::registration::WorkerStay;
 pub(crate) use self::registration::{Move, RegistrationRequest, worker_id};
-use self::registration::{WorkerStay, shares};
 pub(crate) use self::relay::{RelayTiming, RelayedAttempt};
 
 /// The HTTP workers of a node, and the attempts that they run or will fetch.
 pub(crate) struct HttpWorkers {
     table: Mutex<HttpWorkerTable>,
-    /// Wakes the shares that wait for attempts.
-    news: Arc<Notify>,
     /// Passes inputs to the state machine of the node's worker. It is set when the node is running.
     feed: OnceLock<Feed>,
     /// The kinds that the node runs itself.
     own_kinds: BTreeSet<String>,
     /// The names of the labels that every worker gets from the node.
     own_labels: BTreeSet<String>,
-    /// The maximum number of task types of all shares, which must fit into the node's offer.
-    kinds_max: usize,
 }
 
 type Feed = Box<dyn Fn(Input) + Send + Sync>;
@@ -82,7 +74,7 @@ type Feed = Box<dyn Fn(Input) + Send + Sync>;
 struct HttpWorkerTable {
     /// The workers, by their secret ids.
     workers: BTreeMap<String, HttpWorkerRecord>,
-    /// The secret ids of the workers that have a session.
+    /// The secret ids of the workers, by their public ids.
     secrets: BTreeMap<NodeId, String>,
     attempts: RelayedAttempts,
 }
@@ -94,8 +86,6 @@ struct HttpWorkerRecord {
     intake: PollFacts,
     /// Time for which it may be silent.
     ttl: Duration,
-    /// The time of its last request.
-    seen: Instant,
     /// The token with which it has registered.
     token: Option<TokenHash>,
     /// The number of its polls that listed its attempts. It identifies the latest such poll; the worker has abandoned
@@ -106,15 +96,14 @@ struct HttpWorkerRecord {
     news: Arc<Notify>,
     /// True if it sends heartbeats, and so learns which attempts must stop.
     has_heartbeats: bool,
-    /// `None` for a share of the node.
-    stay: Option<WorkerStay>,
+    stay: WorkerStay,
 }
 
 /// An attempt for an HTTP worker.
 struct Relayed {
     attempt: RelayedAttempt,
-    /// The worker to which it is granted. `None` if it is granted to the node, so that any share may fetch it.
-    owner: Option<Address>,
+    /// The worker to which it is granted.
+    owner: Address,
     /// The signals by which the attempt's handler follows the worker's progress, for example in stopping the attempt.
     timing: Arc<RelayTiming>,
     /// The tasks that may use the attempt's slot while its handler waits.
@@ -132,19 +121,11 @@ struct Relayed {
 impl HttpWorkers {
     /// Creates the table for a node with this offer.
     pub(crate) fn new(own: &WorkerOffer) -> Self {
-        // Each task type of a share takes one label in the node's offer, and the number of labels is limited. The
-        // node's resources do not count against that limit here, because the node leaves them out of its offer if the
-        // offer cannot hold both.
-        let max_labels = WorkerOffer { resources: Resources::default(), ..own.clone() }.max_labels();
-        // The node's own labels are subtracted, and one more label stays free for reporting a failing task type.
-        let kinds_max = SHARED_KINDS_MAX.min(max_labels.saturating_sub(own.labels.len() + 1));
         Self {
             table: Mutex::default(),
-            news: Arc::default(),
             feed: OnceLock::new(),
             own_kinds: own.kinds.clone(),
             own_labels: own.labels.keys().cloned().chain(["name".to_owned()]).collect(),
-            kinds_max,
         }
     }
 
@@ -243,7 +224,7 @@ impl HttpWorkers {
     /// attempt.
     pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
         let mut table = self.table.lock();
-        let owner = table.workers.get(id).and_then(HttpWorkerRecord::address);
+        let Some(owner) = table.workers.get(id).map(HttpWorkerRecord::address) else { return };
         let own = table.attempts.of_owner_mut(owner).filter(|relayed| relayed.is_running_at(id));
         let mut matching = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
         // This holds only if exactly one attempt matches.
@@ -276,17 +257,14 @@ impl HttpWorkers {
     }
 
     /// Closes a worker that wants to finish its work. Its attempts may be waiting for child tasks, so it still gets the
-    /// attempts that these may need, but no others. A share gets none.
+    /// attempts that these may need, but no others.
     pub(crate) fn close(&self, id: &str) {
         let mut table = self.table.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.intake.is_closed = true;
         let address = worker.address();
-        match address {
-            Some(address) => self.tell(Input::Outside(address, OutsideInput::Close)),
-            None => worker.intake.slots = 0,
-        }
-        self.update(&mut table, address);
+        self.tell(Input::Outside(address, OutsideInput::Close));
+        self.hand_back_unserved(&mut table, address);
     }
 
     /// Gives a worker no more attempts, not even for its waiting parents as `close` does. It keeps those that it has.
@@ -296,7 +274,7 @@ impl HttpWorkers {
             worker.intake.slots = 0;
             let address = worker.address();
             self.offer(worker);
-            self.update(&mut table, address);
+            self.hand_back_unserved(&mut table, address);
         }
     }
 
@@ -307,33 +285,20 @@ impl HttpWorkers {
 
     fn remove_from(&self, table: &mut HttpWorkerTable, id: &str) {
         let Some(worker) = table.workers.remove(id) else { return };
-        self.update(table, worker.address());
-        if let Some(address) = worker.address() {
-            table.secrets.remove(&address.worker);
-            self.tell(Input::Outside(address, OutsideInput::Leave));
-        }
+        let address = worker.address();
+        self.hand_back_unserved(table, address);
+        table.secrets.remove(&address.worker);
+        self.tell(Input::Outside(address, OutsideInput::Leave));
         worker.news.notify_waiters();
     }
 
-    /// Tells the state machine how many attempts a worker with a session takes.
+    /// Tells the state machine how many attempts a worker takes.
     fn offer(&self, worker: &HttpWorkerRecord) {
-        if let Some(stay) = &worker.stay {
-            self.tell(Input::Outside(stay.address, OutsideInput::Slots(worker.intake.offered_slots())));
-        }
-    }
-
-    /// Handles a change of the worker `changed`, or of a share if that is `None`. Hands back the attempts that no
-    /// worker can run any more. For a share, it also updates the node's offer.
-    fn update(&self, table: &mut HttpWorkerTable, changed: Option<Address>) {
-        self.hand_back_unserved(table, changed);
-        if changed.is_none() {
-            self.tell(Input::Shares(shares(table.workers.values())));
-            self.news.notify_waiters();
-        }
+        self.tell(Input::Outside(worker.address(), OutsideInput::Slots(worker.intake.offered_slots())));
     }
 
     /// Hands back the attempts of an owner that no worker has or may fetch.
-    fn hand_back_unserved(&self, table: &mut HttpWorkerTable, owner: Option<Address>) {
+    fn hand_back_unserved(&self, table: &mut HttpWorkerTable, owner: Address) {
         let unserved =
             table.attempts.of_owner(owner).filter(|relayed| !relayed.handout.has_ended() && !table.serves(relayed));
         let fences: Vec<Fence> = unserved.map(Relayed::fence).collect();
@@ -370,10 +335,10 @@ impl HttpWorkers {
 }
 
 impl HttpWorkerTable {
-    /// Returns a worker with a session and its secret id, unless this stay of it has ended.
+    /// Returns a worker and its secret id, unless this stay of it has ended.
     fn at(&self, address: Address) -> Option<(&String, &HttpWorkerRecord)> {
         let found = self.workers.get_key_value(self.secrets.get(&address.worker)?);
-        found.filter(|(_, worker)| worker.address() == Some(address))
+        found.filter(|(_, worker)| worker.address() == address)
     }
 
     /// Notes that a worker reports the end of an attempt. Returns the attempt, if the worker has it.
@@ -388,20 +353,13 @@ impl HttpWorkerTable {
     /// Returns true if a worker has the attempt, or may still fetch it.
     fn serves(&self, relayed: &Relayed) -> bool {
         let may_fetch = |worker: &HttpWorkerRecord| worker.intake.takes(relayed.fence()) && relayed.is_free_for(worker);
-        match (relayed.owner, &relayed.holder) {
-            // Granted to a worker with a session, which must still be at this node.
-            (Some(owner), holder) => self.at(owner).is_some_and(|(_, worker)| holder.is_some() || may_fetch(worker)),
-            // Fetched by a share, which must still be registered.
-            (None, Some(holder)) => self.workers.contains_key(holder),
-            // Waiting for any share.
-            (None, None) => self.workers.values().any(may_fetch),
-        }
+        self.at(relayed.owner).is_some_and(|(_, worker)| relayed.holder.is_some() || may_fetch(worker))
     }
 }
 
 impl HttpWorkerRecord {
-    fn address(&self) -> Option<Address> {
-        self.stay.as_ref().map(|stay| stay.address)
+    fn address(&self) -> Address {
+        self.stay.address
     }
 }
 
@@ -449,9 +407,6 @@ fn unknown(id: &str) -> Diagnostic {
     Diagnostic::new(Code::NotFound, format!("this node has no worker `{}`", id.escape_debug()))
         .hint("it did not poll in time, or the node has restarted; register again with POST /v1/workers")
 }
-
-/// Maximum number of kinds of all shares of a node together. Each needs a label in the offer of the node.
-const SHARED_KINDS_MAX: usize = 48;
 
 #[cfg(test)]
 mod tests;

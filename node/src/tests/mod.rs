@@ -13,8 +13,6 @@ use std::time::Duration;
 
 use api::diagnostic::Code;
 use parking_lot::Mutex;
-use protocol::version::Version;
-use sdk::client::ClientInternals as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::prelude::*;
@@ -135,9 +133,6 @@ async fn a_failed_attempt_is_undone_before_the_next_one_recovers() {
     let diary = Arc::<Mutex<Vec<String>>>::default();
     let node = single().register(Charge(diary.clone())).register(Refund(diary.clone())).start().await.unwrap();
     let client = node.client();
-    while client.has_reached(Version::V8).await != Ok(true) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
     let charge = client.submit::<Charge>("ada".into()).backoff(Duration::ZERO).await.unwrap();
     assert_eq!(charge.result().await, Ok(()));
     let expected = [
@@ -172,7 +167,6 @@ impl TaskHandler for Countdown {
 #[tokio::test(flavor = "multi_thread")]
 async fn more_handlers_than_slots_can_wait_for_other_tasks() {
     let node = single().register(Countdown).start().await.unwrap();
-    sdk::client::ClientInternals::await_newest_version(&node.client()).await.unwrap();
     let mut parents = Vec::new();
     for _ in 0..12 {
         parents.push(node.client().submit::<Countdown>(3).await.unwrap());
@@ -186,7 +180,6 @@ async fn more_handlers_than_slots_can_wait_for_other_tasks() {
 async fn a_task_with_a_further_parameter_waits_for_newer_code() {
     let node = single().register(Add).start().await.unwrap();
     let client = node.client();
-    client.await_newest_version().await.unwrap();
     let add = |input: &'static str| client.submit_raw("add", input).retries(0);
     let newer = add("[1, 2, 3]").await.unwrap();
     for wrong in [add("[1]"), add("[1, 2] 3"), add("[1, 2, 3]").at_most_once()] {

@@ -12,7 +12,6 @@ async fn a_worker_sets_the_policy_of_a_task_that_has_waited_for_it() {
     let node = single().http("127.0.0.1:0").start().await.unwrap();
     node.ready().await;
     let (client, http) = (node.client(), Cluster::new([node.http_address().unwrap().to_string()]));
-    client.await_newest_version().await.unwrap();
     client.submit_raw("mail", "").await.unwrap();
 
     let register = async |defaults: serde_json::Value| {

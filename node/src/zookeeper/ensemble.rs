@@ -13,7 +13,6 @@ use zookeeper::{EnsembleView, Input, ServerMode, Service};
 
 use super::server::ZooKeeperServer;
 use crate::cluster::node_access::{Member, NodeAccess, Presence};
-use crate::compat;
 
 /// Tells the gateway periodically what this node can serve.
 ///
@@ -30,8 +29,6 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
             let service = match status.part {
                 // The node does not store the log.
                 Part::Outside => Service::None,
-                // The cluster's version is too old for ZooKeeper's data model.
-                _ if compat::lacks_tree(&status) => Service::None,
                 _ if master_seen_at.elapsed() > failover => Service::ReadOnly,
                 // A new learner has a master long before it has the data.
                 _ if status.part == Part::Learner && !status.has_caught_up => Service::None,

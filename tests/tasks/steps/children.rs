@@ -6,9 +6,7 @@ use tenure::Remedy;
 use tenure::builtin::exec::{Cut, Report};
 use tenure::prelude::*;
 
-use super::{
-    CALM, DAY, details, in_turn, note, notes, ready, until, until_asleep, until_paused, unwind, with_one_slot,
-};
+use super::{CALM, DAY, LONG, details, in_turn, note, notes, until, until_asleep, until_paused, unwind, with_one_slot};
 
 #[test]
 fn a_tree_of_tasks_needs_only_one_slot() {
@@ -237,7 +235,7 @@ fn a_parent_gets_the_whole_output_of_commands() {
         let node = node.start().await.expect("it starts");
         // The first output exceeds the limit of every result, and the last outputs exceed the limit for a late child.
         let counts = [vec![200_000_usize], vec![1_000; 17]].concat();
-        let task = ready(node.client()).await.submit::<count_lines>(counts.clone()).retries(0).await.unwrap();
+        let task = node.client().timeout(LONG).submit::<count_lines>(counts.clone()).retries(0).await.unwrap();
         assert_eq!(task.result().await.unwrap(), counts);
     });
 }

@@ -35,16 +35,9 @@ fn with_one_slot(handlers: impl FnOnce(Builder) -> Builder, test: impl AsyncFnOn
     in_turn(async move || {
         let settings = TestCluster::builder().nodes(1).slots(1).profile(CALM).task::<unwind>();
         let cluster = handlers(settings).start().await.expect("it starts");
-        let client = ready(cluster.client(0)).await;
+        let client = cluster.client(0).timeout(LONG);
         test(&client).await;
     });
-}
-
-/// Returns a patient client, as soon as its cluster accepts steps.
-async fn ready(client: Client) -> Client {
-    let client = client.timeout(LONG);
-    client.await_newest_version().await.expect("all nodes are new");
-    client
 }
 
 async fn until(mut is_met: impl AsyncFnMut() -> bool) {

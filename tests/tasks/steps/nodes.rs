@@ -7,7 +7,7 @@ use sdk::tasks::attached;
 use tenure::prelude::*;
 use tenure::testing::TestCluster;
 
-use super::{CALM, DAY, LONG, in_turn, note, notes, ready, until, until_asleep, until_noted, with_one_slot};
+use super::{CALM, DAY, LONG, in_turn, note, notes, until, until_asleep, until_noted, with_one_slot};
 
 /// Has each kind of step. Returns the signal, doubled by a child.
 #[task]
@@ -46,7 +46,7 @@ fn a_sleeper_outlives_the_master() {
         let settings = TestCluster::builder().profile(Profile::LAN).task::<journey>().task::<double>();
         let mut cluster = settings.start().await.unwrap();
         let master = cluster.master().await;
-        let client = ready(cluster.client((master + 1) % 3)).await;
+        let client = cluster.client((master + 1) % 3).timeout(LONG);
         let task = client.submit::<journey>("failover".into()).await.unwrap();
         until_asleep(&client, task.id()).await;
         cluster.kill(master);
@@ -61,7 +61,7 @@ fn a_node_without_the_log_runs_steps() {
         let node = || Node::builder("steps").ephemeral().profile(CALM);
         let voter = node().start().await.unwrap();
         voter.ready().await;
-        let client = ready(voter.client()).await;
+        let client = voter.client().timeout(LONG);
         let worker = node().join([voter.address().to_string()]).never_vote().slots(2);
         let worker = worker.task::<journey>().task::<double>().task::<linger>().start().await.unwrap();
         worker.ready().await;
@@ -120,7 +120,7 @@ fn a_node_that_shuts_down_hands_a_task_over_between_two_steps() {
         let node = || Node::builder("steps").ephemeral().profile(CALM);
         let voter = node().start().await.unwrap();
         voter.ready().await;
-        let client = ready(voter.client()).await;
+        let client = voter.client().timeout(LONG);
         let worker = || node().join([voter.address().to_string()]).never_vote().task::<march>().start();
         let old = worker().await.unwrap();
         let task = client.submit::<march>(()).retries(0).await.unwrap();

@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tenure::prelude::*;
 
-use super::{DAY, LONG, details, ready, until};
+use super::{DAY, LONG, details, until};
 use crate::support::{Turn, number_from};
 
 #[test]
@@ -35,7 +35,7 @@ fn a_process_that_runs_one_step_of_each_handler() {
         let node = Node::builder("steps").data_dir(data).slots(8).task::<random>().task::<price>();
         let node = node.start().await.unwrap();
         node.ready().await;
-        let client = ready(node.client()).await;
+        let client = node.client().timeout(LONG);
         futures_util::future::join_all((0..HANDLERS).map(|index| advance(&client, first.wrapping_add(index), round)))
             .await;
         node.shutdown(Duration::ZERO).await;

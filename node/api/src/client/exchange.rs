@@ -28,7 +28,6 @@ use hyper_util::client::legacy::connect::capture_connection;
 use super::progress::{ExchangeProgress, undelivered};
 use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
-use crate::compat::{explained, is_protected};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::keys::idempotency;
 use crate::tasks::parent;
@@ -135,7 +134,7 @@ impl Cluster {
             // A starting node accepts connections before it has a signpost. If it has refused the request for lack of
             // HTTPS or a token, and its signpost has appeared since, the next try uses the address from the signpost.
             Err(NodeFailure::Final(why))
-                if local_address.is_none() && is_protected(&why) && self.local_way(node).await.is_some() =>
+                if local_address.is_none() && why.is_protected() && self.local_way(node).await.is_some() =>
             {
                 Err(NodeFailure::Later(why))
             }
@@ -236,8 +235,7 @@ impl Cluster {
         if diagnostic.code.is_retryable() && is_safe_to_retry {
             return Err(NodeFailure::Later(diagnostic));
         }
-        // If an older node has rejected a field that it does not know, `explained` adds the advice to upgrade.
-        Err(NodeFailure::Final(explained(diagnostic)))
+        Err(NodeFailure::Final(diagnostic))
     }
 
     /// Sends a message and reads the whole response, without a time limit.

@@ -8,16 +8,14 @@
 //! that were used after that revision, it rejects the write with `compacted` instead of executing it a second time.
 //!
 //! `recent_revision` asks a node for this revision before the write is sent. The response also shows that the node is
-//! alive, has a quorum, and supports the key. Nodes and clusters of earlier releases ignore the key, and would execute
-//! a write twice.
+//! alive and has a quorum. A proxy may not pass that request on, and the write is then sent without a key.
 //!
 //! `ask_with_key` makes one try, and `left` is the time that remains for the whole request. The failure `Final` ends
 //! the request, whereas `Later` and `Unreached` allow another try.
 //!
 //! # Invariants
 //!
-//! * Once a try may have been executed, all further tries have its key and its revision, and go only to nodes that
-//!   support them.
+//! * Once a try may have been executed, all further tries have its key and its revision.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,7 +27,7 @@ use super::{Cluster, Reply, Request, proxies};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::keys::idempotency::{self, Idempotency, KEY, SINCE};
 
-/// The revisions that nodes have recently returned, by their addresses. `None` stands for a node without support.
+/// The revisions that nodes have recently returned, by their addresses. `None` if a proxy hides the path.
 #[derive(Debug, Default)]
 pub(super) struct RecentRevisions(Mutex<BTreeMap<String, (Option<u64>, Instant)>>);
 
@@ -73,12 +71,12 @@ impl Cluster {
         is_repeatable: &mut bool,
     ) -> Result<Reply, NodeFailure> {
         let (node, begin) = (&self.nodes[index], Instant::now());
-        // After a try in doubt, keep its revision. `None` means that this node ignores idempotency keys.
+        // After a try in doubt, keep its revision.
         let since = self.recent_revision(node, left).await?.map(|recent| identity.revision_in_doubt.unwrap_or(recent));
         let request = match since {
             Some(since) => request.clone().header(KEY, &identity.key).header(SINCE, &since.to_string()).repeatable(),
             None if identity.revision_in_doubt.is_some() => {
-                return Err(NodeFailure::Unreached(Unreached::new("it is too old to repeat a write".into(), false)));
+                return Err(NodeFailure::Unreached(Unreached::new("its proxy hides /v1/idempotency".into(), false)));
             }
             None => request.clone(),
         };
@@ -124,7 +122,7 @@ impl Cluster {
         client.ask(node, request, left.saturating_sub(begin.elapsed())).await
     }
 
-    /// Returns a recent revision of the cluster, or `None` if this node ignores idempotency keys.
+    /// Returns a recent revision of the cluster, or `None` if a proxy hides it.
     async fn recent_revision(&self, node: &str, left: Duration) -> Result<Option<u64>, NodeFailure> {
         let known = self.revisions.0.lock().get(node).copied();
         if let Some((since, _)) = known.filter(|(_, at)| at.elapsed() < REVISION_AGE_MAX) {
@@ -132,8 +130,8 @@ impl Cluster {
         }
         let since = match self.ask(node, &Request::get(idempotency::GET.path(())), left).await {
             Ok(reply) => reply.json::<Idempotency>().map_err(NodeFailure::Final)?.since,
-            Err(NodeFailure::Final(why)) if why.code == Code::NotFound => None,
             // A proxy may pass on only certain paths.
+            Err(NodeFailure::Final(why)) if why.code == Code::NotFound => None,
             Err(NodeFailure::Unreached(why)) if why.remedy == Some(proxies::REMEDY) => None,
             // Only this read was sent, not the write, so its failure puts nothing in doubt.
             Err(NodeFailure::Unreached(why)) => return Err(NodeFailure::Unreached(Unreached { sent: false, ..why })),
@@ -182,20 +180,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_in_doubt_keeps_its_identity_and_passes_by_an_old_node() {
+    async fn a_write_in_doubt_keeps_its_identity_and_passes_by_a_node_without_a_revision() {
         let writes = Writes::default();
         let broken = node(&writes, Some(7), StatusCode::BAD_GATEWAY).await;
-        let (old, new) = (node(&writes, None, StatusCode::OK).await, node(&writes, Some(9), StatusCode::OK).await);
-        assert_eq!(write(vec![broken, old, new.clone()]).await.unwrap().node, new);
+        let (bare, new) = (node(&writes, None, StatusCode::OK).await, node(&writes, Some(9), StatusCode::OK).await);
+        assert_eq!(write(vec![broken, bare, new.clone()]).await.unwrap().node, new);
         let writes = writes.lock();
         assert!(writes.len() == 2 && writes[0] == writes[1] && writes[0][1].as_deref() == Some("7"), "{writes:?}");
     }
 
     #[tokio::test]
-    async fn a_write_that_an_old_node_may_have_executed_is_not_repeated() {
+    async fn a_write_without_a_key_that_may_have_been_executed_is_not_repeated() {
         let writes = Writes::default();
-        let (old, new) = (node(&writes, None, StatusCode::BAD_GATEWAY), node(&writes, Some(9), StatusCode::OK));
-        assert!(write(vec![old.await, new.await]).await.unwrap_err().maybe_applied);
+        let (bare, new) = (node(&writes, None, StatusCode::BAD_GATEWAY), node(&writes, Some(9), StatusCode::OK));
+        assert!(write(vec![bare.await, new.await]).await.unwrap_err().maybe_applied);
         assert_eq!(*writes.lock(), [[None, None]]);
     }
 }

@@ -139,8 +139,7 @@ pub struct Status {
     /// The memory that the data uses. Missing if the node cannot determine it at the moment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemoryStatus>,
-    /// The archive of finished tasks. Missing if the cluster version is below 10, or if the node cannot determine it at
-    /// the moment.
+    /// The archive of finished tasks. Missing if the node cannot determine it at the moment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
     /// True if the node is ready, which means that it has its final role and has received the data.

@@ -54,7 +54,7 @@ impl OpenApiBuilder {
     fn new() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|all| all.definitions_path = "/components/schemas".into());
         let settings = settings.with_transform(RecursiveTransform(with_known_format));
-        // The defaults in responses are only for clients that read the response of an older node.
+        // The defaults in responses are only a convenience for the clients that parse them.
         let without_default = RecursiveTransform(|schema: &mut Schema| drop(schema.remove("default")));
         Self {
             paths: json!({}),
@@ -133,6 +133,7 @@ fn problem() -> Value {
         "hint": field(json!(["string", "null"]), "A suggestion for how to fix the problem."),
         "retryable": field(json!("boolean"), "True if the request was not executed, and may succeed later."),
         "maybe_applied": field(json!("boolean"), "True if the request may have been executed. The status is then 504."),
+        "reason": field(json!(["string", "null"]), "Tells errors with the same code apart: `cluster-full`, `too-many-steps`, `https-required` or `link-port`. Later releases may add values."),
         "master": field(json!(["string", "null"]), "The master, if the node knows one."),
     });
     let required: Vec<_> = properties.as_object().into_iter().flat_map(Map::keys).collect();

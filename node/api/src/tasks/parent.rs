@@ -1,7 +1,6 @@
 //! The parent of submitted tasks, and the header and environment variable that pass it to other programs.
 //!
-//! The parent is sent as a header because clients add it automatically, and an older node would reject an unknown
-//! field.
+//! The parent is sent as a header, because clients add it to their requests automatically.
 
 use std::fmt::Display;
 

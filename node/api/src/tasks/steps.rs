@@ -53,12 +53,12 @@ endpoints! {
         POST "/v1/tasks/{id}/steps/wait", "beginStepWait", repeatable;
 
     /// Withdraw a wait for a signal that the code does not await. It takes no signal until it is started again, and
-    /// returns a signal that no code has received to its place in the queue. This needs cluster version 11.
+    /// returns a signal that no code has received to its place in the queue.
     WITHDRAW: Endpoint<Name, UnparsedBody<WithdrawStep>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/withdraw", "withdrawStep", repeatable;
 
     /// Record that a finished step has won a race between branches of the handler, so that later attempts can keep that
-    /// decision. This needs cluster version 11.
+    /// decision.
     WIN: Endpoint<Name, UnparsedBody<WinStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/win", "winStep", repeatable;
 
     /// Submit the child tasks of a step. Children that already exist are compared with the request instead of being
@@ -100,7 +100,7 @@ pub struct Steps<T = Step> {
     /// The value of `after` for the next page, if there is one.
     pub next: Option<String>,
     /// The value of `since` for a later read. If there are several pages, use that of the first. Included only if the
-    /// request had `since`, and from cluster version 10 on.
+    /// request had `since`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
     /// True if the response leaves out the steps that had an `end_order` in the read that returned `since`. They are
@@ -208,7 +208,7 @@ pub struct Step {
     pub is_draining: bool,
     /// The position of the step in the order in which the task's steps finished, counted from 1. A worker that runs
     /// steps concurrently returns their outcomes in this order. Absent until the step has been reached and has finished,
-    /// and for a step that finished before cluster version 10.
+    /// and for steps from before the cluster recorded this order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_order: Option<u32>,
     /// The steps of other branches that lost a race when the handler received the outcome of this step.
@@ -392,7 +392,7 @@ pub struct StoreStep {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
     /// True if `output` only decides which version of the code the task runs. A replay that keeps any later step then
-    /// keeps this one, too. Nodes before release 0.10.0 refuse this field.
+    /// keeps this one, too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_patch: bool,
 }
@@ -502,7 +502,7 @@ pub struct WithdrawStep {
     /// further steps were started. The default is false, which means that the attempt has not reached the wait.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cancelled: bool,
-    /// The id under which an older worker may have queued the signal of a cancelled wait again. If the queue knows this
+    /// The id under which a worker may have queued the signal of a cancelled wait again. If the queue knows this
     /// id, the signal does not return a second time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeued_as: Option<String>,

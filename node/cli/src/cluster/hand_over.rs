@@ -11,7 +11,7 @@ use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
 
 /// Starts a hand-over, and shows its progress until it ends or `--timeout` has passed since `begin`. Returns its last
-/// state, or `None` if the contacted node knows no such node or is too old.
+/// state, or `None` if the contacted node knows no such node.
 pub(crate) async fn wait(node: &str, begin: Instant, frame: &CommandFrame) -> Result<Option<HandOver>, Diagnostic> {
     let (cluster, query) = (frame.cluster()?, HandOverQuery { round: Some(rand::random()) });
     let poll = || cluster.poll(roster::HAND_OVER.request(node, &query), ANSWER_WAIT);

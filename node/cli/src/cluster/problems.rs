@@ -19,7 +19,6 @@ use crate::shell::output::{Output, Paint};
 pub(super) async fn read(cluster: &Cluster) -> Document<ClusterProblems> {
     let why = match cluster.clone().timeout(TIMEOUT).fetch(problems::LIST.document().at(())).await {
         Ok(found) => return found,
-        Err(error) if error.code == Code::NotFound => "the node runs an earlier release".to_owned(),
         Err(error) => error.message,
     };
     api::types::from_json(&json!({ "unchecked": [format!("problems: {why}")] })).expect("all fields have defaults")

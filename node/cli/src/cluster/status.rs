@@ -12,7 +12,6 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse::duration_text;
 use api::types::{ClusterProblems, Document, Member, Part, Role, Secret, Status};
 use futures_util::future::select_ok;
-use protocol::version::Version;
 
 use crate::cluster::{fleet, problems};
 use crate::shell::exit::Exit;
@@ -129,32 +128,15 @@ async fn missing_voters(frame: &CommandFrame) -> Option<u8> {
 async fn ready(frame: &CommandFrame) -> Result<(Document<Status>, Cluster), Diagnostic> {
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(Duration::from_secs(30));
-    let mut ready_since = None;
     loop {
         wait_until_ready(begin, timeout, frame).await?;
         let (status, node) = status(&frame.cluster()?).await?;
-        let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < VERSION_RISE_TIMEOUT;
         // The master may have died since the node was ready.
-        let is_complete =
-            no_master_error(&status).is_none() && !(may_rise && is_version_about_to_rise(&status, frame).await);
-        if is_complete || begin.elapsed() >= timeout {
+        if no_master_error(&status).is_none() || begin.elapsed() >= timeout {
             return Ok((status, node));
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// Returns true if the cluster version will probably rise, because no node runs another release than this program. This
-/// happens in a new cluster: it starts with a lower version, and refuses schedules and limits until the version has
-/// risen.
-async fn is_version_about_to_rise(status: &Status, frame: &CommandFrame) -> bool {
-    if status.version.is_none_or(|version| version >= Version::NEWEST.0) {
-        return false;
-    }
-    let Ok(cluster) = frame.cluster() else { return false };
-    let Ok(answer) = cluster.fetch(status::MEMBERS.at(())).await else { return false };
-    // Nodes without a session have not announced their release yet.
-    answer.members.iter().all(|member| member.build.as_deref().is_none_or(|build| build == env!("CARGO_PKG_VERSION")))
 }
 
 async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &CommandFrame) -> Result<(), Diagnostic> {
@@ -321,10 +303,6 @@ const OTHER_NODES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause between two requests while the node is not ready.
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// Longest wait for the newest cluster version after the node is ready. It takes less than a second with the profile
-/// `lan`, and does not end while a voter is down.
-const VERSION_RISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A wait that is shorter than this is not mentioned.
 const NOTE_AFTER: Duration = Duration::from_secs(2);

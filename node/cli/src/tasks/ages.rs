@@ -1,7 +1,7 @@
 //! The age of a task, and the duration of its last attempt.
 //!
-//! Both are computed from wall-clock dates, because cluster time stands still without a master. A cluster with a node
-//! of release 0.3.0 has no dates, so cluster time takes their place there.
+//! Both are computed from wall-clock dates, because cluster time stands still without a master. Tasks from before
+//! release 0.4.0 have no dates, so cluster time takes their place.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
-use api::types::NewTask;
+use api::types::{NewTask, Task, TaskState};
 use protocol::state::bounds::MAX_TTL;
 use sdk::tasks::attached;
 use tokio::sync::Mutex;
@@ -86,6 +86,15 @@ impl WaitingSession {
             held.close().await;
         }
     }
+}
+
+/// Returns true if the cluster has cancelled a task because the session to which it was attached has ended. This
+/// happens if the submitting process was stopped or cut off for too long.
+///
+/// The text of the reason is compared, because a stored cancellation has nothing else. The end of the session is no
+/// proof: an operator may have cancelled the task before, and then it must not be submitted again.
+pub(crate) fn is_given_up(task: &Task) -> bool {
+    task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
 }
 
 /// Time without a renewal after which the cluster ends the session. It is long, because a laptop that changes its

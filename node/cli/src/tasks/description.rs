@@ -17,17 +17,13 @@ pub(super) async fn read_input(
     task: &Task,
     output: &Output,
 ) -> Result<Option<TaskInput>, Diagnostic> {
-    // The input of a done task is kept only in a job. A node that reports no options runs an earlier release, which has
-    // no endpoint for inputs. `-o name` does not print the input.
-    if (task.state == TaskState::Done && task.job.is_none())
-        || task.options.is_none()
-        || output.format() == Format::Name
-    {
+    // The input of a done task is kept only in a job. `-o name` does not print the input.
+    if (task.state == TaskState::Done && task.job.is_none()) || output.format() == Format::Name {
         return Ok(None);
     }
     match cluster.fetch(description::INPUT.at(&task.id)).await {
         Ok(input) => Ok(Some(input)),
-        // The task has ended or expired since it was read, or a node of an earlier release has responded.
+        // The task has ended or expired since it was read.
         Err(error) if matches!(error.code, Code::Ended | Code::NotFound) => Ok(None),
         Err(error) if error.code == Code::Forbidden => {
             output.note("the input is shown only to a token with the role `submitter` or a higher one");

@@ -67,7 +67,7 @@ pub(crate) async fn drain(node: &str, frame: &CommandFrame) -> Result<Exit, Diag
 async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (files_left, why) = match hand_over::wait(&node.node, begin, frame).await? {
         Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),
-        None => (node.stored_outputs.unwrap_or(0), "the contacted node runs an earlier release".to_owned()),
+        None => (node.stored_outputs.unwrap_or(0), "the contacted node does not know it".to_owned()),
     };
     if files_left > 0 {
         frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(files_left, "file")));

@@ -7,7 +7,6 @@
 
 use api::types::{ReleaseCause, Task, TaskEvent, TaskEventKind, TaskState};
 
-use crate::compat;
 use crate::shell::times;
 
 /// Returns the error with which a task has ended, or the error of its last failed attempt if it may still succeed. A
@@ -63,7 +62,7 @@ pub(super) fn was_handed_back(task: &Task, attempt: u32) -> bool {
 
 /// Returns the error of an event, if it is a failure.
 fn failure(event: &TaskEvent) -> Option<&str> {
-    event.error.as_deref().or_else(|| compat::error_in_text(event))
+    event.error.as_deref()
 }
 
 /// Returns the sentence of a failure without the error: `t42#1 failed`.
@@ -76,7 +75,7 @@ fn is_same(error: &str, whole: &str) -> bool {
     error == whole || (error.len() >= TRUNCATED_LEN && whole.starts_with(error))
 }
 
-/// Returns the date of an event. In a cluster with a node of release 0.3.0, it is the time since the submission.
+/// Returns the date of an event. For an event from before release 0.4.0, it is the time since the submission.
 fn time(event: &TaskEvent, task: &Task) -> String {
     let offset = format!("+{}", times::rounded(event.at_ms.saturating_sub(task.submitted_ms)));
     event.date.clone().unwrap_or_else(|| format!("{offset:>7}"))
@@ -115,8 +114,7 @@ mod tests {
             event: TaskEventKind::Failed,
             at_ms: u64::from(number) * 1_000,
             attempt: number,
-            // The first event comes from a node of an earlier release, which has the error only in the text.
-            error: (number > 1).then(|| error.to_owned()),
+            error: Some(error.to_owned()),
             text: format!("t1#{number} failed: {error}"),
             ..TaskEvent::default()
         };

@@ -2,8 +2,8 @@
 
 use api::parse::{amount_text, memory_text};
 use api::types::{Jitter, Task, TaskOptions};
+use protocol::state::compat::attached_to;
 
-use crate::compat;
 use crate::shell::times;
 
 /// Returns the options of a task on one line, without those that are not set.
@@ -30,8 +30,9 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(task.submitter.iter().map(|name| format!("submitted by {name}")));
     words.extend(task.on_failure.iter().map(|hook| format!("on failure {hook}")));
     words.extend(task.hook_for.iter().map(|dead| format!("hook for {dead}")));
-    let (session, key) = compat::session_and_key(task);
-    words.extend(session.map(|session| format!("ends with session {session}")));
+    words.extend(task.attached_to.iter().map(|session| format!("ends with session {session}")));
+    // The key of an attached task only names its session.
+    let key = task.once_key.as_ref().filter(|key| task.is_detached || attached_to(key).is_none());
     words.extend(key.map(|key| format!("idempotency key {key}")));
     words.push(if task.job.is_some() {
         "kept with its job".into()

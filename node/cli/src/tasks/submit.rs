@@ -26,13 +26,13 @@ use sdk::tasks::once_keys::KeyUse;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::compat::{KnownFields, is_given_up, note_if_dead};
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::signals::{interrupted, unread};
 use crate::shell::value::{ByteSource, ShortForms};
 use crate::tasks::attached::WaitingSession;
+use crate::tasks::attached::is_given_up;
 use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep, payload_task};
 use crate::tasks::outputs::OutputFetcher;
@@ -174,16 +174,13 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
 
     // Build the task from a command, from a plain input, or without any input.
     let task = if let Some(command) = command {
-        // `known` says which fields of a command's payload the cluster's version supports.
-        let known @ KnownFields { places, short_result, .. } = KnownFields::of(&cluster).await?;
         if has_piped_data() && !frame.output.is_quiet() {
             frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
         }
         let command_options = &args.submission.command_options;
-        let payload = command_options.base_payload(command, places)?;
-        let payload = command_options.complete(payload, &settings, known);
+        let payload = command_options.complete(command_options.base_payload(command)?, &settings);
         let payload = command_options.files.upload(None, &cluster, &frame.output).await?.add_to(payload);
-        command_task(&exec::ExecPayload { short_result, ..payload }, &settings)
+        command_task(&exec::ExecPayload { short_result: true, ..payload }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {
@@ -199,14 +196,13 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut recorded = record(&cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
     let node_note = recorded.note.clone();
     if args.wait {
-        check_kind(&KeyUse { key, kind: args.kind }, &recorded, &cluster).await?;
+        check_kind(&KeyUse { key, kind: args.kind }, &recorded)?;
         node_note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(parse_response_id(&recorded.id)?)], ReturnedFiles::Fetch, frame).await;
     }
 
-    // Without `--wait`, print the task's id. The user's key may have led to an earlier task that is dead.
+    // Without `--wait`, print the task's id.
     let has_user_key = args.submission.key.is_some();
-    let dead_task_note = if has_user_key { note_if_dead(&cluster, &recorded).await } else { None };
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             // This program made the key up, so it is of no use to the user.
@@ -218,7 +214,7 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         _ => frame.output.line(&recorded.id),
     }
     // Printed after the result, for scripts that read both streams as one.
-    node_note.into_iter().chain(dead_task_note).for_each(|note| frame.output.note(note));
+    node_note.inspect(|note| frame.output.note(note));
     Ok(Exit::OK)
 }
 
@@ -241,15 +237,10 @@ fn has_piped_data() -> bool {
 }
 
 /// Returns an error if an idempotency key has led to a task of another type.
-pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
+pub(super) fn check_kind(key: &KeyUse, recorded: &Recorded) -> Result<(), Diagnostic> {
     let id = parse_response_id(&recorded.id)?;
-    let found = match &recorded.kind {
-        Some(kind) => kind.clone(),
-        None if recorded.fresh => return Ok(()),
-        // A node of an earlier release does not name the kind.
-        None => cluster.fetch(GET.at(&id)).await?.kind,
-    };
-    let Some(why) = key.conflict(id, &found) else { return Ok(()) };
+    let Some(found) = &recorded.kind else { return Ok(()) };
+    let Some(why) = key.conflict(id, found) else { return Ok(()) };
     Err(Diagnostic::new(Code::Conflict, why)
         .hint("idempotency keys are shared by all task types, so use a different --key"))
 }
@@ -364,18 +355,6 @@ mod tests {
     use protocol::state::{Operation, TaskSpec};
 
     use super::*;
-    use crate::tasks::mock_node::MockNode;
-
-    #[tokio::test]
-    async fn a_dead_task_is_noted_if_the_node_has_not_named_its_state() {
-        let node = MockNode::bind();
-        let cluster = Cluster::new([node.address()]);
-        let failed = r#"{"schema":"tenure/v1","id":"t7","state":"failed"}"#;
-        std::thread::spawn(move || node.receive("\r\n\r\n").answer("200 OK", failed));
-        let earlier = |state| Recorded { id: "t7".into(), state, ..Recorded::default() };
-        assert_eq!(note_if_dead(&cluster, &earlier(Some(TaskState::Failed))).await, None);
-        assert!(note_if_dead(&cluster, &earlier(None)).await.unwrap().contains("`tenure task replay t7`"));
-    }
 
     #[test]
     fn several_inputs_get_a_hint_with_their_json_array() {

@@ -62,10 +62,10 @@ pub async fn grants(client: &Client) -> Result<Vec<Grant>, Error> {
     }
 
     // The members of sets of shards, with one grant for each member that holds any shard. A singleton is also stored as
-    // such a set. An older cluster does not know the query, and counts as having no sets.
+    // such a set.
     for purpose in [SetPurpose::Singleton, SetPurpose::Application, SetPurpose::Actors] {
         let list = Query::Shards(ShardQuery::Sets(SetRange::new(purpose, "", READ_MAX as u32)));
-        for line in client.read_if_known::<Vec<SetLine>>(list).await?.unwrap_or_default() {
+        for line in client.read_as::<Vec<SetLine>>(list).await? {
             let query = Query::Shards(ShardQuery::Set { set: SetId::new(purpose, &*line.name), known: None });
             for member in ShardSet::try_from(client.read(query).await?)?.members {
                 let Some(shard) = member.holding.grants.first() else { continue };

@@ -29,7 +29,6 @@ use api::tasks::task;
 use api::types::{Status, TasksQuery};
 use cli::shell::output::{Output, ms};
 use protocol::state::TaskSpec;
-use protocol::version::Version;
 use sdk::client::Client;
 use sdk::error::Error;
 
@@ -53,9 +52,6 @@ pub(super) async fn measure(
     let empty =
         measure_case(rig, "backlog.master_killed_task_empty", BacklogCase::MasterKilled, rounds, output).await?;
     rig.mend().await?;
-    // A new cluster begins with the first cluster version, whose capacity is too small for this many tasks.
-    let has_capacity = |status: &Status| status.version >= Some(Version::NEWEST.0);
-    until(rig, 0, has_capacity, "the cluster did not reach the version for a large backlog").await?;
     let mut figures = Vec::from(fill(&rig.client, waiting, output).await?);
     figures.extend(measure_requests(rig, length).await?);
     let largest = largest_resident_mib(rig)?;

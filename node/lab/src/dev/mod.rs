@@ -121,7 +121,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         check_http(first, args.n)?;
     }
 
-    // Start the nodes, and wait until they have agreed on the newest cluster version. Every wait ends at a signal.
+    // Start the nodes. The wait ends at a signal.
     let mut interrupts = Interrupts::listen();
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(START_TIMEOUT + NODE_TIMEOUT * u32::from(args.n));
@@ -130,11 +130,6 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         exit = interrupts.next() => return Ok(exit),
     };
     let processes = started?;
-    tokio::select! {
-        // If a node has just died, the cluster works without the newest features until that node is back.
-        _ = processes.upgraded(UPGRADE_TIMEOUT) => {}
-        exit = interrupts.next() => return Ok(exit),
-    }
 
     // While this flag is set, the events of the timeline also go to stdout as JSON. Only `--control` sets it.
     let prints_json_events = Arc::default();
@@ -366,9 +361,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Additional time for each node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Time limit for the rise to the newest cluster version. It takes less than a second with the profile `lan`.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit for the recovery from a fault, and for the start and the shutdown of a tested program.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -58,6 +58,7 @@ use protocol::state::{
     ActorQuery, Answer, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation,
     UnexpectedAnswer,
 };
+use protocol::version::Version;
 use protocol::{Fence, SessionId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -506,9 +507,6 @@ impl HostSession {
         let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
         match self.request::<protocol::Revision>(CallWork::Write(Operation::Shards(operation))).await {
             Ok(token) => Ok(Some(token.into())),
-            // A cluster older than version 11 cannot issue further tokens. When an actor saves its state, such a
-            // cluster accepts only the token with which the shard was granted, so the next instance reuses that token.
-            Err(Error::Invalid(_)) => Ok(Some(grant)),
             Err(Error::NotFound) => Ok(None),
             Err(why) => Err(why),
         }
@@ -516,10 +514,6 @@ impl HostSession {
 
     /// Joins the set of hosts, which has `count` shards, as soon as this node can run the actors.
     async fn join_when_ready(&self, count: u32) -> Result<(), Error> {
-        if !self.signals.joined.is_cancelled() {
-            // A new cluster raises its version step by step, and the first turn may need the last one.
-            let _ = self.client.await_newest_version().await;
-        }
         self.catch_up().await?;
         // A session's time counts from the request that opened it. If that request has waited for the end of a
         // partition, the session may be about to expire. Its first renewal is then already in flight.
@@ -566,12 +560,11 @@ impl HostSession {
         // `arrived` has the inputs that were received in the previous iteration. `Left` means that the session is not
         // in the set of hosts any more.
         let (signals, mut arrived) = (&self.signals, Vec::new());
+        host.step(HostInput::Version(Version::FLOOR));
         loop {
             if arrived.contains(&HostInput::Left) && signals.leaving.is_cancelled() {
                 signals.left.cancel();
             }
-            // Tell the state machine the cluster version first, and then pass it the new inputs.
-            host.step(HostInput::Version(self.client.seen_version().unwrap_or_default()));
             arrived.drain(..).for_each(|input| host.step(input));
             if host.has_ended() {
                 return Error::NotFound;
@@ -608,13 +601,7 @@ impl HostSession {
             HostOrder::Fetch(fetch) => {
                 let query = Query::Actors(ActorQuery::Mail(fetch));
                 let mail = self.request::<Option<Mail>>(CallWork::Read(query, Consistency::Linearizable));
-                let client = self.client.clone();
-                self.spawn(futures, async move {
-                    let mail = mail.await?;
-                    // Refresh the cluster version, which may have risen during the wait. An error keeps the old one.
-                    let _ = client.version().await;
-                    Ok(mail.map_or(HostInput::Left, HostInput::Mail))
-                });
+                self.spawn(futures, async move { Ok(mail.await?.map_or(HostInput::Left, HostInput::Mail)) });
             }
             HostOrder::Report(number, operation) => {
                 let verdicts = self.request(CallWork::Write(Operation::Actors(operation)));

@@ -47,10 +47,6 @@ impl Outbox {
         to: &ActorId,
         message: &NewMessage,
     ) -> Result<Option<Sent>, Error> {
-        // An older cluster has no request that carries messages for several actors.
-        if client.seen_version().unwrap_or_default() < ActorAction::SEND_EACH_SINCE {
-            return Ok(None);
-        }
         let is_small = to.key.len() + message.size() <= GROUPED_MESSAGE_MAX;
         let keyed = || (to.key.clone(), message.clone());
         if let Some(group) = self.newest(&to.kind) {

@@ -1,13 +1,4 @@
 //! The methods of [`Client`] that the node and the command line need, and applications do not.
-//!
-//! Several methods concern the cluster version, and differ as follows:
-//!
-//! * `speaks` tells whether the cluster understands the requests of a version, and `require` returns an error if it
-//!   does not. If the nodes are too old to report the cluster version, both rely on the builds of the nodes.
-//! * `has_reached` is stricter: the cluster version itself must be known to be high enough.
-//! * `builds_speak` looks only at the builds, so it can be true before the cluster version has risen.
-//! * `version` returns the cluster version, and may ask the cluster. `seen_version` never asks. Both read `memo`, the
-//!   caches that the clones of a client share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +16,7 @@ use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
 use security::{Token, audit};
 use tokio::time::Instant;
 
-use super::{Backend, Client, Witness, compat, unexpected};
+use super::{Backend, Client, Witness, unexpected, version};
 use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
 use crate::tasks::{details, submission};
@@ -53,29 +44,16 @@ pub trait ClientInternals {
     /// Executes an operation once. A refusal is an error.
     async fn write(&self, operation: Operation) -> Result<Answer, Error>;
 
-    /// Does the same as [`Self::read`], but returns `None` if the cluster is too old for the query.
-    async fn read_if_known<T>(&self, query: Query) -> Result<Option<T>, Error>
+    /// Does the same as [`Self::read`], and converts the answer to the expected type.
+    async fn read_as<T>(&self, query: Query) -> Result<T, Error>
     where
         T: TryFrom<Answer, Error = UnexpectedAnswer>;
 
-    /// Returns the version of the cluster. `None` if this process has no log, and the nodes are too old to tell it.
-    async fn version(&self) -> Result<Option<Version>, Error>;
+    /// Returns the version of the cluster, which is below the newest one until an upgrade has finished.
+    async fn version(&self) -> Result<Version, Error>;
 
     /// Returns the last version that this process has learned, without a request.
     fn seen_version(&self) -> Option<Version>;
-
-    /// Returns true if the cluster has certainly reached this version. This decides between two encodings.
-    async fn has_reached(&self, version: Version) -> Result<bool, Error>;
-
-    /// Returns an error if the cluster is too old for a feature. Queries and operations need no such call, because the
-    /// client checks each of them.
-    async fn require(&self, version: Version) -> Result<(), Error>;
-
-    /// Waits until the cluster has the newest version. Fails immediately if a node is too old for it.
-    async fn await_newest_version(&self) -> Result<(), Error>;
-
-    /// Returns true if the builds of all nodes with a session speak this version, even if it has not risen yet.
-    async fn builds_speak(&self, version: Version) -> Result<bool, Error>;
 
     /// Returns a new client that uses `backend`, and shares this client's caches. `backend` must pass its calls on to
     /// the same cluster, for example after it has checked permissions.
@@ -98,8 +76,7 @@ pub trait ClientInternals {
     /// contacted node has reached.
     async fn changes(&self, prefix: &str, after: Revision, timeout: Duration) -> Result<Changes, Error>;
 
-    /// Returns the first acknowledged changes after a revision, even if there are none. Before cluster version 11, a node
-    /// may wait some seconds for one.
+    /// Returns the first acknowledged changes after a revision, even if there are none.
     async fn changes_so_far(&self, prefix: &str, after: Revision) -> Result<Changes, Error>;
 
     /// Asks the master of this epoch to transfer the leadership, to the best voter if `to` is `None`.
@@ -108,8 +85,7 @@ pub trait ClientInternals {
     /// Returns the task as soon as it has ended, or its current state after `timeout`.
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error>;
 
-    /// Does the same as `wait`, and adds the remarks about the result, such as a warning. It needs cluster version 11,
-    /// whereas an [`OutcomeReader`](crate::tasks::details::OutcomeReader) works with every version.
+    /// Does the same as `wait`, and adds the remarks about the result, such as a warning.
     async fn wait_for_outcome(&self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error>;
 
     /// Creates a token. `by` is the name of the caller's own token, if it has one, for the audit log.
@@ -135,10 +111,6 @@ pub trait ClientInternals {
 
     /// Returns the brief details of tasks, in the same order.
     async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error>;
-
-    /// Returns true if the cluster understands the requests of this version. Unlike [`Self::has_reached`], this relies
-    /// on the builds of the nodes if they are too old to report the cluster version.
-    async fn speaks(&self, version: Version) -> Result<bool, Error>;
 
     /// Records tasks that fit into one log entry, all or none.
     async fn record(&self, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error>;
@@ -172,43 +144,19 @@ impl ClientInternals for Client {
         self.call(CallWork::Write(operation), self.timeout).await
     }
 
-    async fn read_if_known<T>(&self, query: Query) -> Result<Option<T>, Error>
+    async fn read_as<T>(&self, query: Query) -> Result<T, Error>
     where
         T: TryFrom<Answer, Error = UnexpectedAnswer>,
     {
-        if !self.speaks(query.since()).await? {
-            return Ok(None);
-        }
-        Ok(Some(self.send(CallWork::Read(query, self.consistency), self.timeout).await?.try_into()?))
+        Ok(self.read(query).await?.try_into()?)
     }
 
-    async fn version(&self) -> Result<Option<Version>, Error> {
-        self.speaks(Version::NEWEST).await?;
-        Ok(self.memo.version.get())
+    async fn version(&self) -> Result<Version, Error> {
+        version::read(self, self.consistency, self.timeout).await
     }
 
     fn seen_version(&self) -> Option<Version> {
         self.memo.version.get()
-    }
-
-    async fn has_reached(&self, version: Version) -> Result<bool, Error> {
-        Ok(self.speaks(version).await? && self.memo.version.covers(version))
-    }
-
-    async fn require(&self, version: Version) -> Result<(), Error> {
-        if self.speaks(version).await? { Ok(()) } else { Err(compat::version_too_low(version)) }
-    }
-
-    async fn speaks(&self, version: Version) -> Result<bool, Error> {
-        Ok(compat::supported_version(self, version, self.consistency).await? >= version)
-    }
-
-    async fn await_newest_version(&self) -> Result<(), Error> {
-        compat::await_version(self, Version::NEWEST).await
-    }
-
-    async fn builds_speak(&self, version: Version) -> Result<bool, Error> {
-        Ok(compat::query_versions(self, self.consistency).await? >= version)
     }
 
     fn behind(&self, backend: Arc<dyn Backend>) -> Client {
@@ -315,7 +263,7 @@ impl ClientInternals for Client {
 
     async fn record(&self, mut tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {
         // If a handler submits these tasks, they name its attempt as their parent.
-        let parent = submission::submitting_attempt(self, &tasks, TaskDefinition::size).await?;
+        let parent = submission::submitting_attempt(self, &tasks, TaskDefinition::size);
         tasks.iter_mut().for_each(|task| task.options.parent = parent);
         let span = SubmitSpan::begin(&tasks);
         let operation = submission::operation_for(tasks, span.exported());

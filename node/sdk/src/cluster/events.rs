@@ -35,7 +35,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if a node of the cluster is too old to support this call; see [`Error`].
+    /// See [`Error`].
     pub async fn events(&self, after: EventId, wait: Duration) -> Result<EventPage, Error> {
         self.events_of("", after, wait).await
     }

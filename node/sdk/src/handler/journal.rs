@@ -120,8 +120,8 @@ struct JournalFacts {
 /// A batch of withdrawals that is in flight. It yields the records of the waits.
 pub(crate) type Withdrawals = Shared<BoxFuture<'static, Vec<StepRecord>>>;
 
-/// The requests that store decided races. They yield false if the cluster is too old for that.
-pub(crate) type StoringWins = Shared<BoxFuture<'static, Result<bool, Error>>>;
+/// The requests that store decided races.
+pub(crate) type StoringWins = Shared<BoxFuture<'static, Result<(), Error>>>;
 
 /// An outcome that a handler may catch, or may take as a reason to fail.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -53,12 +53,10 @@ struct CacheEntry {
 }
 
 impl Update {
-    /// Reads the steps that this cursor does not cover, or all steps in a cluster that has no cursors.
+    /// Reads the steps that this cursor does not cover.
     pub(crate) async fn read(client: &Client, task: TaskId, known: StepCursor) -> Result<Self, Error> {
         let mut query = StepQuery::new(task);
-        let Some(first) = client.read_if_known::<NewSteps>(Query::NewSteps(query.clone(), known)).await? else {
-            return Ok(Self { steps: client.steps(task).await?, is_partial: false, cursor: StepCursor::default() });
-        };
+        let first: NewSteps = client.read_as(Query::NewSteps(query.clone(), known)).await?;
         let (mut steps, mut has_more) = (first.page.steps, first.page.has_more);
         let known = if first.is_partial { known } else { StepCursor::default() };
         while has_more && let Some(last) = steps.last() {

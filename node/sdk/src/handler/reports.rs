@@ -1,8 +1,7 @@
 //! The reports of a running attempt: its log, its progress and its checkpoint.
 //!
 //! A handler makes these reports through its `TaskCx`, which calls the attempt's `Reports`. In this file, the *log* is
-//! what the attempt prints, and not the replicated log. Before cluster version 4, there is no operation for reports, so
-//! the progress and the checkpoint are stored in ordinary keys (see `compat::report_keys`).
+//! what the attempt prints, and not the replicated log.
 //!
 //! | report | place | lifetime |
 //! |---|---|---|
@@ -24,15 +23,13 @@ use std::time::Duration;
 use api::types::TaskProgress;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::state::{self, AttemptReport, Operation, Value};
+use protocol::state::{self, AttemptReport, Operation, Query, Value};
 use protocol::{Attempt, Fence, TaskId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::client::{Client, ClientInternals as _};
-use crate::compat::report_keys;
 use crate::error::Error;
-use crate::handler::effects::Effects;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_logs::AttemptLog;
 
@@ -117,10 +114,6 @@ impl Reports {
 
     pub(crate) async fn store_checkpoint(&self, cx: &TaskCx, state: Bytes) -> Result<(), Error> {
         self.0.has_checkpoint.store(true, Ordering::SeqCst);
-        // An old cluster stores the checkpoint in an ordinary key.
-        if report_keys::are_used(cx.client()).await? {
-            return report_keys::store_checkpoint(cx, state).await;
-        }
         store(cx.client(), cx.task(), cx.fence(), AttemptReport::Checkpoint(state)).await
     }
 
@@ -129,9 +122,7 @@ impl Reports {
         if attempt.number == 1 && !self.0.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
-        // The query depends on the cluster version: it reads either the task's checkpoint or an ordinary key.
-        let query = report_keys::checkpoint_query(client, attempt.task).await?;
-        let found: Option<Value> = client.read(query).await?.try_into()?;
+        let found: Option<Value> = client.read_as(Query::Checkpoint(attempt.task)).await?;
         if found.is_some() {
             self.0.has_checkpoint.store(true, Ordering::SeqCst);
         }
@@ -141,14 +132,6 @@ impl Reports {
     /// Returns true if the attempt has read or stored a checkpoint.
     pub(crate) fn has_checkpoint(&self) -> bool {
         self.0.has_checkpoint.load(Ordering::SeqCst)
-    }
-
-    /// Adds the removal of the checkpoint's ordinary key to the effects. A newer cluster needs this, too, because the
-    /// checkpoint may have been written before the upgrade.
-    pub(crate) fn remove_checkpoint(&self, effects: &Effects, task: TaskId) {
-        if self.0.has_checkpoint.load(Ordering::SeqCst) {
-            report_keys::remove_checkpoint(effects, task);
-        }
     }
 }
 
@@ -181,23 +164,16 @@ pub async fn store_delay(cx: &TaskCx, delay: Duration) {
 
 /// Stores the progress of an attempt until it ends.
 async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut changes: watch::Receiver<TaskProgress>) {
-    let mut key = report_keys::ProgressKey::new(attempt);
     loop {
         let progress = changes.borrow_and_update().clone();
-        // An old cluster stores the progress in an ordinary key. `key.store` returns false for a newer cluster.
-        if !key.store(&client, &progress).await {
-            let progress = state::Progress::new(progress.fraction, &progress.text);
-            let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
-        }
+        let progress = state::Progress::new(progress.fraction, &progress.text);
+        let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
         tokio::time::sleep(PROGRESS_EVERY).await;
-        // Wait for the next change. `until_renewal` limits this wait, so that an old cluster's key is written again
-        // before it expires. Both calls fail once the attempt has ended and has dropped the sender.
-        if changes.has_changed().is_err() || report_keys::until_renewal(changes.changed()).await.is_err() {
+        // Both calls fail once the attempt has ended and has dropped the sender.
+        if changes.has_changed().is_err() || changes.changed().await.is_err() {
             break;
         }
     }
-    // This does nothing unless the progress was stored in a key.
-    key.remove(&client).await;
 }
 
 /// The pause between two tries to store a delay.

@@ -35,7 +35,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::compat::steps::knows_pauses;
 use crate::handler::conversions::IntoTaskError;
 use crate::handler::lost_attempt::LostAttempt;
 use crate::handler::newer_input::is_newer;
@@ -195,7 +194,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
                 Ok(input) => Ok(input),
                 Err(error) => {
                     let is_newer = decode::<Value>(&payload).is_ok_and(|input| is_newer::<H::Input>(&input, &error));
-                    if !waits_for_other_code(cx, is_newer).await {
+                    if !waits_for_other_code(cx, is_newer) {
                         return Err(TaskError::fatal(format!("cannot decode the payload: {error}")));
                     }
                     Err(error)
@@ -223,12 +222,12 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
 
 /// Returns true if an input that cannot be decoded pauses its task instead of failing it. `is_newer` is true if the
 /// input seems to come from newer code.
-async fn waits_for_other_code(cx: &TaskCx, is_newer: bool) -> bool {
+fn waits_for_other_code(cx: &TaskCx, is_newer: bool) -> bool {
     // In a workflow, a failure would undo the steps of the task or its parent, or would skip the undo of a step. A bad
     // deployment must not cause that.
     let is_in_workflow = cx.has_steps() || cx.is_child() || cx.undoes_step();
-    // Outside a workflow, the task pauses only if it may run again, and if the cluster supports pauses.
-    is_in_workflow || (is_newer && cx.may_repeat && knows_pauses(cx.client()).boxed().await)
+    // Outside a workflow, the task pauses only if it may run again.
+    is_in_workflow || (is_newer && cx.may_repeat)
 }
 
 /// Returns the error that pauses a task whose code cannot read a stored value. `step` is the step that has the value,

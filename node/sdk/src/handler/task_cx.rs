@@ -651,7 +651,6 @@ impl TaskCxInternals for TaskCx {
     }
 
     fn take_effects(&self) -> Vec<TaskEffect> {
-        self.reports.remove_checkpoint(self.effects(), self.task());
         self.effects().take()
     }
 }
@@ -665,6 +664,6 @@ fn default_key(cluster: &str, task: TaskId) -> String {
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The number of a step's children whose commands may have results as large as a single task's. Later children must
-/// keep their results small, like the members of a job. So a small step seldom depends on output files, which a parent
-/// of release 0.8.0 does not load, and a large step does not fill the cluster.
+/// keep their results small, like the members of a job. So a small step seldom depends on output files, and a large
+/// step does not fill the cluster.
 const CHILDREN_WITH_LARGE_RESULTS: u64 = 16;

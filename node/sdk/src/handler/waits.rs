@@ -57,13 +57,9 @@ impl WaitChecks {
         self.must_repeat || self.lasting_wait != reported
     }
 
-    /// Notes the result of a report. An old cluster refuses all reports, but may be upgraded while a wait lasts.
+    /// Notes the result of a report. A refusal is final, but a report that may have been lost is repeated.
     fn note_report_result(&mut self, stored: Result<(), Code>) {
-        self.must_repeat = match stored {
-            Ok(()) => false,
-            Err(Code::Invalid | Code::NotFound) => self.lasting_wait.is_some(),
-            Err(_) => true,
-        };
+        self.must_repeat = stored.is_err_and(|code| !matches!(code, Code::Invalid | Code::NotFound));
     }
 }
 
@@ -85,13 +81,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_report_is_repeated_only_while_the_wait_lasts() {
+    fn a_refused_report_is_not_repeated() {
         let (mut checks, task) = (WaitChecks::default(), Some(TaskId(1)));
         let sent = [task, task, task, None, None].map(|awaited| {
             let is_sent = checks.needs_report(awaited);
             checks.note_report_result(if is_sent { Err(Code::Invalid) } else { Ok(()) });
             is_sent
         });
-        assert_eq!(sent, [false, true, true, true, false]);
+        assert_eq!(sent, [false, true, false, true, false]);
     }
 }

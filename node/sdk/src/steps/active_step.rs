@@ -45,8 +45,8 @@ use protocol::backoff::Backoff;
 use protocol::client::CallWork;
 use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
 use protocol::state::{
-    Answer, Operation, Query, Refusal, RefusalCode, Refused, StepAction, StepChildren, StepKind, StepQuery, StepRecord,
-    Suspension, TaskDefinition, TaskSpec,
+    Answer, Operation, Refusal, RefusalCode, Refused, StepAction, StepChildren, StepKind, StepRecord, Suspension,
+    TaskDefinition, TaskSpec,
 };
 use protocol::text::abridged;
 use serde::Serialize;
@@ -55,7 +55,6 @@ use super::dropped_signals::{Reopening, pause_before_work};
 use super::wins::{decide_race, store_wins};
 use super::withdrawals::{await_withdrawals, withdraw_waits};
 use crate::client::until_answered;
-use crate::compat;
 use crate::error::Error;
 use crate::handler::journal::Setback;
 use crate::handler::open_steps::{StepPhase, StepTicket};
@@ -277,9 +276,6 @@ impl<'a> ActiveStep<'a> {
         // The step is halted if its code has opened a nested step. Its outcome must then not be stored.
         if self.phase() == Some(StepPhase::Halted) {
             return pending().await;
-        }
-        if let Some(why) = compat::steps::why_unsupported(self.cx.client(), &action).await {
-            return self.pause(&why).await;
         }
         let carries_outcome =
             matches!(action, StepAction::Store { .. } | StepAction::Fail { .. } | StepAction::Retry { .. });
@@ -550,9 +546,6 @@ pub(super) fn quoted(name: &str) -> String {
 
 /// Reads the stored steps, unless there certainly are none. Tries for as long as the attempt runs.
 async fn load_steps(cx: &TaskCx) -> Result<(), Error> {
-    // A cluster that is too old for steps cannot pause a task either, and the retries would not outlast its upgrade.
-    let needed = Query::Steps(StepQuery::new(cx.task())).since();
-    cx.client().await_upgrade(needed, |cause| cx.log(format!("the step waits for an upgrade: {cause}"))).await?;
     if !cx.has_steps() {
         return Ok(());
     }

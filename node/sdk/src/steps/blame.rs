@@ -12,7 +12,7 @@ use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction};
 
 use super::wins::store_last_wins;
-use crate::client::{ClientInternals as _, until_answered};
+use crate::client::until_answered;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
@@ -32,7 +32,5 @@ pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
 pub(super) async fn blame(cx: &TaskCx, step: &str) {
     let operation =
         Operation::Step { task: cx.task(), name: step.into(), action: StepAction::Blame { fence: cx.fence() } };
-    if cx.client().speaks(operation.since()).await.unwrap_or(true) {
-        let _ = until_answered(cx.client(), CallWork::Write(operation)).await;
-    }
+    let _ = until_answered(cx.client(), CallWork::Write(operation)).await;
 }

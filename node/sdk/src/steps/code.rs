@@ -15,9 +15,7 @@ use std::time::{Duration, Instant};
 use api::text::key_of_step;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{
-    StepAction, StepKind, StepOutcome, StepRecord, Suspension, TaskDefinition, TaskEffect, key_hash,
-};
+use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, Suspension, TaskDefinition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -26,7 +24,6 @@ use super::blame::blame;
 use super::endings::is_in_workflow;
 use super::order;
 use super::tries::Tries;
-use crate::compat;
 use crate::error::Error;
 use crate::handler::conversions::IntoTaskError;
 use crate::handler::journal::StepCx;
@@ -312,17 +309,8 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
 
         // Store the outcome. The outer result comes from the code, and the inner result from encoding its value.
         match returned {
-            // The action that stores the answer of `patched` depends on the cluster version.
-            Ok(Ok(value)) if is_patch => {
-                active.send(compat::steps::patch(cx.client(), fence, value.into()).await).await
-            }
-            Ok(Ok(value)) => {
-                let written: Vec<u64> = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
-                let mut record = active.send(StepAction::Store { fence, value: value.into(), effects, took }).await;
-                // A cluster before version 9 does not store the hashes of the written keys.
-                record.written = written;
-                record
-            }
+            Ok(Ok(value)) if is_patch => active.send(StepAction::Patch { fence, value: value.into() }).await,
+            Ok(Ok(value)) => active.send(StepAction::Store { fence, value: value.into(), effects, took }).await,
             // The value cannot be stored, which ends the attempt.
             Ok(Err(error)) => active.refuse_outcome(error).await,
             Err(error) => {

@@ -28,7 +28,6 @@ use protocol::wire::MAX_VALUE;
 use super::blame::blame_for;
 use super::driver::drive;
 use crate::client::until_answered;
-use crate::compat;
 use crate::handler::journal::StepJournal;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -91,15 +90,9 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
     if let Suspension::Restart(restart) = &mut suspension {
         restart.effects = cx.effects().take();
     }
-    // A cluster that knows no pauses would fail the task permanently, so wait for its upgrade. A task in a workflow
-    // needs no such check, because a cluster that has steps also has pauses.
-    if !is_relayed && !is_in_workflow(cx) {
-        compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
-    }
     // The last progress stays visible while the task waits, so store it first.
     cx.reports().flush_progress(cx).await;
-    // `lowered` converts the suspension to an older form if the cluster does not know it.
-    TaskError::suspended(compat::steps::lowered(cx.client(), suspension).await)
+    TaskError::suspended(suspension)
 }
 
 /// Returns true if an error pauses the task instead of failing the attempt.

@@ -34,7 +34,7 @@ impl TaskCx {
     /// A fatal error if this task undoes no step, or if the record of the step's task has expired. If the value cannot
     /// be read as a `T`, returning the error pauses this task.
     pub async fn undone_value<T: DeserializeOwned>(&self) -> Result<Option<T>, TaskError> {
-        let unknown = || TaskError::fatal("the task undoes no step, or was submitted before cluster version 10");
+        let unknown = || TaskError::fatal("the task undoes no step, or was submitted before release 0.10.0");
         let UndoneStep { task, name, .. } = self.undone_step().ok_or_else(unknown)?;
         let mut query = StepQuery::new(*task);
         query.only = Some(name.clone());

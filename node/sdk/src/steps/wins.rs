@@ -26,7 +26,6 @@ use protocol::state::{Operation, StepAction, StepRecord, Suspension};
 use super::active_step::quoted;
 use super::dropped_signals::has_retry;
 use crate::client::until_answered;
-use crate::compat;
 use crate::error::Error;
 use crate::handler::journal::{StepJournal, StoringWins};
 use crate::handler::races::{Contradiction, Win};
@@ -43,7 +42,7 @@ pub(super) fn decide_race(journal: &StepJournal) {
     }
 }
 
-/// Waits until the cluster has all races that the handler has decided, unless it is too old to store them.
+/// Waits until the cluster has all races that the handler has decided.
 pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
     let wins = cx.journal().open().races.take_unstored();
     // The requests form one shared future, so they continue even if the handler drops the step that began them. New
@@ -57,7 +56,7 @@ pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
         storing.clone()
     };
     match storing {
-        Some(storing) => storing.await.map(|_| ()),
+        Some(storing) => storing.await,
         None => Ok(()),
     }
 }
@@ -83,25 +82,21 @@ pub(super) async fn store_last_wins(cx: &TaskCx, error: &TaskError, blamed: &BTr
     }
 }
 
-/// Returns a shared future that waits for the `earlier` requests, and then stores these wins. It yields false, and
-/// stores nothing, if the cluster version does not support wins.
+/// Returns a shared future that waits for the `earlier` requests, and then stores these wins.
 fn send(cx: &TaskCx, earlier: Option<StoringWins>, wins: Vec<Win>) -> StoringWins {
     let (client, task, fence) = (cx.client().clone(), cx.task(), cx.fence());
     let requests = async move {
-        let is_supported = match earlier {
-            Some(earlier) => earlier.await?,
-            None => compat::steps::knows_wins(&client).await,
-        };
-        if is_supported {
-            // `is_open` is true if the handler can still await one of the losers later.
-            for Win { winner: name, losers, is_open } in wins {
-                let action = StepAction::Win { fence, losers, is_open };
-                let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await?;
-                // The conversion fails unless the cluster has responded with the winner's record.
-                StepRecord::try_from(answer)?;
-            }
+        if let Some(earlier) = earlier {
+            earlier.await?;
         }
-        Ok::<bool, Error>(is_supported)
+        // `is_open` is true if the handler can still await one of the losers later.
+        for Win { winner: name, losers, is_open } in wins {
+            let action = StepAction::Win { fence, losers, is_open };
+            let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await?;
+            // The conversion fails unless the cluster has responded with the winner's record.
+            StepRecord::try_from(answer)?;
+        }
+        Ok(())
     };
     requests.boxed().shared()
 }

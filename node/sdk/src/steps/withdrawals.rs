@@ -15,7 +15,6 @@ use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction, StepRecord};
 
 use crate::client::until_answered;
-use crate::compat;
 use crate::handler::journal::Withdrawals;
 use crate::handler::task_cx::TaskCx;
 
@@ -44,9 +43,6 @@ fn send(cx: &TaskCx, waits: Vec<(String, bool)>) -> Withdrawals {
     let (client, task, fence) = (cx.client().clone(), cx.task(), cx.fence());
     let requests = async move {
         let mut records = Vec::new();
-        if !compat::steps::knows_withdrawals(&client).await {
-            return records;
-        }
         for (name, is_cancelled) in waits {
             let action = StepAction::Withdraw { fence, is_cancelled, requeued_as: None };
             let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await;

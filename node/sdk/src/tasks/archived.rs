@@ -26,7 +26,7 @@ pub struct TaskFamily {
 
 /// Returns true if the cluster has archived tasks.
 pub async fn exist(client: &Client) -> Result<bool, Error> {
-    Ok(client.read_if_known::<ArchiveStats>(Query::Archive).await?.is_some_and(|archive| archive.tasks > 0))
+    Ok(client.read_as::<ArchiveStats>(Query::Archive).await?.tasks > 0)
 }
 
 /// Returns the family of each given task that is archived and meets the condition.

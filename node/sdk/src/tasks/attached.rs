@@ -34,12 +34,11 @@ use tokio::sync::{mpsc, watch};
 
 use super::details;
 use crate::client::{Client, ClientInternals as _};
-use crate::compat::report_keys;
 use crate::error::Error;
+use crate::migration;
 
 /// Returns a prefix for the idempotency keys of tasks that are attached to this session (`s42`). Every call returns
-/// another prefix. The cluster derives the option `attached_to` from such a key. Clients use keys for this, because
-/// nodes before 0.8.0 refuse the HTTP field `attached_to`.
+/// another prefix. The cluster derives the option `attached_to` from such a key.
 #[must_use]
 pub fn prefix(session: &str) -> String {
     attached_key(session, rand::random())
@@ -211,21 +210,14 @@ async fn store_output_if_cancelled(client: Client, task: TaskId, fence: Fence, o
 }
 
 async fn store_output(client: &Client, task: TaskId, fence: Fence, output: Bytes) -> Result<(), Error> {
-    // An older cluster has no place for this output in the task's record, and keeps it in a key.
-    if report_keys::hold_outputs(client).await? {
-        return report_keys::store_output(client, task, output).await;
-    }
     client.write(Operation::Report { task, fence, report: AttemptReport::Output(output) }).await.map(drop)
 }
 
-/// Reads the output of a cancelled task: from the key in which an older cluster has stored it, or else from the task's
-/// record. `hold_outputs` is true while the cluster still uses such keys.
+/// Reads the output of a cancelled task.
 async fn stored_output(client: &Client, task: TaskId) -> Result<Option<Bytes>, Error> {
-    match report_keys::output(client, task).await {
-        None if !report_keys::hold_outputs(client).await? => {
-            Ok(details::one(client, task, TaskPart::View).await?.cancelled_output)
-        }
-        in_key => Ok(in_key),
+    match details::one(client, task, TaskPart::View).await?.cancelled_output {
+        None => Ok(migration::outputs::in_key(client, task).await),
+        output => Ok(output),
     }
 }
 

@@ -1,29 +1,23 @@
 //! Queries for the details of tasks. A `TaskPart` selects how much of each task is returned.
 //!
-//! A cluster of an older version lacks some of these queries. The module `compat` then builds the answer from older
-//! queries, as far as that is possible. For facts that never change, the functions try a stale read first, and ask the
-//! master only if the stale answer lacks a task.
+//! For facts that never change, the functions try a stale read first, and ask the master only if the stale answer lacks
+//! a task.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use protocol::TaskId;
-use protocol::state::{Query, TaskDetails, TaskOutcome, TaskPart, TaskView};
+use protocol::state::{Query, TaskDetails, TaskPart, TaskView};
 
 use super::replays::describe_own;
 use super::search::{PAGE, has_prefix};
 use crate::client::{Client, ClientInternals as _};
-use crate::compat;
 use crate::error::Error;
 
 /// Returns the details of the first of these tasks: as many as fit into one response, but at least one. A task without
 /// a record is `None`.
 pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<Vec<Option<TaskDetails>>, Error> {
     let tasks = &tasks[..tasks.len().min(PAGE as usize)];
-    let found: Vec<_> = match client.read_if_known(Query::Details(tasks.to_vec(), part)).await? {
-        Some(found) => found,
-        None => Box::pin(compat::details::tasks(client, tasks, part)).await?,
-    };
+    let found: Vec<Option<TaskDetails>> = client.read_as(Query::Details(tasks.to_vec(), part)).await?;
     if found.is_empty() { Err(Error::Codec("the cluster's response contains no task".into())) } else { Ok(found) }
 }
 
@@ -41,26 +35,20 @@ pub async fn one(client: &Client, task: TaskId, part: TaskPart) -> Result<TaskDe
     page(client, &[task], part).await?.pop().flatten().ok_or(Error::NotFound)
 }
 
-/// Returns the view of a task, and its details if the cluster has any.
-pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, Option<TaskDetails>), Error> {
-    if !compat::details::exist(client).await? {
-        return Ok((client.wait(task, Duration::ZERO).await?, None));
-    }
+/// Returns the view of a task, and its details.
+pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, TaskDetails), Error> {
     let mut details = one(client, task, TaskPart::View).await?;
     // A token with a prefix must not learn of other teams' tasks among the dead tasks that depended on this one.
     if has_prefix(client) && !details.dead_followers.is_empty() {
         let own = Box::pin(describe_own(client, &details.dead_followers)).await?;
         details.dead_followers = own.into_iter().flatten().map(|it| it.task).collect();
     }
-    Ok((details.view.take().ok_or(Error::NotFound)?, Some(details)))
+    Ok((details.view.take().ok_or(Error::NotFound)?, details))
 }
 
 /// Returns the details that a list shows of these tasks, in the same order.
 pub async fn rows(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
-    if tasks.is_empty() || !compat::details::exist(client).await? {
-        return Ok(vec![None; tasks.len()]);
-    }
-    all(client, tasks, compat::details::part_of_rows(client).await?).await
+    all(client, tasks, TaskPart::Row).await
 }
 
 /// Returns the task types of the tasks that have a record. They never change, so this seldom needs a round trip to the
@@ -71,30 +59,6 @@ pub async fn kinds(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId,
         found = all(client, tasks, TaskPart::Brief).await?;
     }
     Ok(found.into_iter().flatten().map(|it| (it.task, it.definition.spec.kind)).collect())
-}
-
-/// A reader of outcomes. It checks the version of the cluster once, however many tasks it reads.
-#[derive(Clone, Copy, Debug)]
-pub struct OutcomeReader<'a> {
-    client: &'a Client,
-    /// True if the cluster is new enough to have the query for outcomes.
-    has_query: bool,
-}
-
-impl<'a> OutcomeReader<'a> {
-    /// Returns a reader that uses this client.
-    pub async fn new(client: &'a Client) -> Self {
-        Self { client, has_query: compat::outcomes::has_query(client).await }
-    }
-
-    /// Returns the outcome of a task as soon as it has ended, or its current state after `timeout`.
-    pub async fn wait(self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error> {
-        if self.has_query {
-            self.client.wait_for_outcome(task, timeout).await
-        } else {
-            Box::pin(compat::outcomes::wait(self.client, task, timeout)).await
-        }
-    }
 }
 
 /// The worker's remarks about the end of a task.
@@ -108,11 +72,7 @@ pub struct Remarks {
 
 /// Returns the remarks about tasks that have ended. They never change, so this seldom needs a round trip to the master.
 pub async fn remarks(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, Remarks>, Error> {
-    let stale = client.clone().stale();
-    if tasks.is_empty() || !compat::details::have_warnings(&stale).await? {
-        return Ok(BTreeMap::new());
-    }
-    let mut found = stale.describe(tasks).await?;
+    let mut found = client.clone().stale().describe(tasks).await?;
     if !found.iter().all(|it| it.as_ref().is_some_and(|it| it.stage.is_final())) {
         found = client.describe(tasks).await?;
     }

@@ -57,16 +57,13 @@ impl Client {
 #[derive(Clone, Debug)]
 pub struct ExplanationFacts {
     pub(crate) task: TaskView,
-    /// `None` while a node of an earlier release is in the cluster.
-    pub(crate) details: Option<TaskDetails>,
+    pub(crate) details: TaskDetails,
     /// The task types and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task is waiting, the list also has the external workers, after the nodes.
     pub(crate) nodes: Vec<WorkerView>,
     /// The master's reasons why no worker has the task, if it has given them. `read_answer` sets this field.
     answer: Option<TaskWait>,
-    /// True if the version of the cluster is too low to ask for these reasons.
-    needs_upgrade: bool,
     /// The task's steps and children, if it waits for children, is closing, or has ended without a result.
     steps: StepFacts,
     pub(crate) now: ClusterTime,
@@ -91,7 +88,7 @@ impl ExplanationFacts {
 
     async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
         let (view, details) = details::with_view(client, task).await?;
-        let mut pauses: PauseView = client.read_if_known(Query::Pauses).await?.unwrap_or_default();
+        let mut pauses: PauseView = client.read_as(Query::Pauses).await?;
         let is_pending = matches!(view.state, TaskState::Pending { .. });
         // A waiting task needs the external workers, too. `beside_nodes` also adds the drained ones to `pauses`.
         let nodes = if is_pending {
@@ -102,18 +99,7 @@ impl ExplanationFacts {
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
         let steps = StepFacts::default();
-        let mut facts = Self {
-            task: view,
-            details,
-            pauses,
-            nodes,
-            answer: None,
-            needs_upgrade: false,
-            steps,
-            now,
-            names,
-            unled: None,
-        };
+        let mut facts = Self { task: view, details, pauses, nodes, answer: None, steps, now, names, unled: None };
 
         // The child modules read the rest: the master's reasons, the task's steps, and whether the tasks that it waits
         // for are closing or asleep.
@@ -131,12 +117,12 @@ impl ExplanationFacts {
         Explanation {
             id: id.to_string(),
             kind: kind.clone(),
-            tenant: self.details.as_ref().and_then(|known| known.definition.options.tenant.clone()),
+            tenant: self.details.definition.options.tenant.clone(),
             state: state.into(),
             attempts: *attempts,
             reasons: self.reasons(),
             repeats: self.task.history.iter().filter_map(|line| self.repeat(line)).collect(),
-            budget: self.details.as_ref().map(Budget::from),
+            budget: Some(Budget::from(&self.details)),
         }
     }
 
@@ -160,8 +146,8 @@ impl ExplanationFacts {
             TaskState::Failed { message, .. } => {
                 // `unmet` is set if the task failed while it still waited for the tasks that it depends on. The hint
                 // says how to replay it, so it is omitted if the task has a replay already.
-                let waited = self.details.as_ref().filter(|known| known.unmet.is_some() && known.replay.is_none());
-                let hint = waited.map(|known| format!("; {}", follower_hint(known.task))).unwrap_or_default();
+                let has_waited = self.details.unmet.is_some() && self.details.replay.is_none();
+                let hint = if has_waited { format!("; {}", follower_hint(self.task.id)) } else { String::new() };
                 let text = format!("it failed permanently: {message}{}{hint}", self.why_no_retry());
                 reasons.push(reason(ReasonCode::Failed, text));
             }
@@ -185,7 +171,7 @@ impl ExplanationFacts {
 
     /// Returns true if a step of another task owns this one.
     fn is_child(&self) -> bool {
-        self.details.as_ref().is_some_and(|known| known.definition.options.is_child)
+        self.details.definition.options.is_child
     }
 
     /// Returns a clause that says why no retry followed the last failure, or an empty string.
@@ -195,12 +181,12 @@ impl ExplanationFacts {
             // No attempt has failed: the task's deadline or a failed dependency has ended it between two attempts.
             return String::new();
         }
-        match self.details.as_ref().map(|known| (known.failures, known.definition.policy().retries)) {
-            Some((failures, retries @ 1..)) if failures > retries => {
+        match (self.details.failures, self.details.definition.policy().retries) {
+            (failures, retries @ 1..) if failures > retries => {
                 format!("; it has used {retries} of {retries} retries")
             }
             // The task has failed although it had retries left.
-            Some((1.., 1..)) => "; the failure is permanent, so no retry follows".to_owned(),
+            (1.., 1..) => "; the failure is permanent, so no retry follows".to_owned(),
             _ => String::new(),
         }
     }
@@ -213,7 +199,7 @@ impl ExplanationFacts {
         let (is_asleep, is_task_paused) = (sleep_reason.is_some(), !pause_reasons.is_empty());
         reasons.extend(sleep_reason.into_iter().chain(pause_reasons));
         // After a restore or a recovery, the task may be held until an operator decides.
-        let held = self.details.as_ref().and_then(held_tasks::reason);
+        let held = held_tasks::reason(&self.details);
         if let Some(held) = held {
             let id = self.task.id;
             let text = format!("it is {held}; use `tenure task held release {id}` or `tenure task held drop {id}`");
@@ -240,7 +226,7 @@ impl ExplanationFacts {
             let why = last_failure.map(|cause| format!(", because {cause}")).unwrap_or_default();
             reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
         }
-        if let Some(StoppingAttempt { attempt, node, .. }) = self.details.as_ref().and_then(|known| known.stopping) {
+        if let Some(StoppingAttempt { attempt, node, .. }) = self.details.stopping {
             let text = format!(
                 "it waits until attempt {} has stopped on {}",
                 attempt.number,
@@ -255,8 +241,7 @@ impl ExplanationFacts {
 
     /// Returns the reasons why the plan of the task holds it back.
     fn plan_reasons(&self) -> Vec<Reason> {
-        let Some(PlanView { start, after, any_end, .. }) = self.details.as_ref().and_then(|known| known.plan.as_ref())
-        else {
+        let Some(PlanView { start, after, any_end, .. }) = &self.details.plan else {
             return Vec::new();
         };
         let start = start.filter(|start| *start > self.now).map(|start| {
@@ -277,9 +262,7 @@ impl ExplanationFacts {
 
     /// Returns the reasons why the limits of the task hold it back.
     fn limit_reasons(&self) -> Vec<Reason> {
-        let Some(LimitWait { limits, one_per, running }) =
-            self.details.as_ref().and_then(|known| known.limit_wait.as_ref())
-        else {
+        let Some(LimitWait { limits, one_per, running }) = &self.details.limit_wait else {
             return Vec::new();
         };
 
@@ -319,7 +302,7 @@ impl ExplanationFacts {
 
     /// Returns the reason why the job of the task holds it back.
     fn held_by_job(&self) -> Option<Reason> {
-        let known = self.details.as_ref()?;
+        let known = &self.details;
         let job = known.definition.options.job.as_ref();
         if known.is_job_paused {
             let name = job.map_or_else(|| "NAME".to_owned(), |job| quoted(&job.name));
@@ -401,7 +384,7 @@ impl ExplanationFacts {
 
     /// Returns the external worker that got this attempt, if it has a name.
     fn runner(&self, attempt: u32) -> Option<&Runner> {
-        let (_, runner) = self.details.as_ref()?.runners.iter().find(|(number, _)| *number == attempt)?;
+        let (_, runner) = self.details.runners.iter().find(|(number, _)| *number == attempt)?;
         (!runner.name.is_empty()).then_some(runner)
     }
 

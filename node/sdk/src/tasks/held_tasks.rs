@@ -96,7 +96,7 @@ pub async fn find(
 
 /// Returns the number of held tasks.
 pub async fn count(client: &Client) -> Result<u64, Error> {
-    Ok(client.read_if_known(Query::Held(HeldQuery::Count(String::new()))).await?.unwrap_or(0))
+    client.read_as(Query::Held(HeldQuery::Count(String::new()))).await
 }
 
 /// Returns the reason why a lost task cannot run any more, if its deadline or a failed dependency has ended it after a

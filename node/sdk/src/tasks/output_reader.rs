@@ -14,10 +14,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::attached;
 use crate::client::{Client, ClientInternals as _};
-use crate::compat::cuts;
 use crate::error::Error;
 use crate::handler::exec::{self, Report};
 use crate::handler::outputs::{OutputFile, OutputFiles, OutputStream, StoredAnswer, StoredQuestion};
+use crate::migration::cuts;
 
 /// A reader for the stdout or stderr of a finished command. It keeps at most 1 MiB in memory.
 ///

@@ -2,8 +2,7 @@
 //! "external".
 //!
 //! An external worker reaches the cluster through a node (`outside.via`), and has an id of the type `NodeId`, like a
-//! node. Its *offer* lists its task types, labels and slots. `read_if_known` returns `None` if the cluster is too old
-//! for a query.
+//! node. Its *offer* lists its task types, labels and slots.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +10,11 @@ use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Resources, Run
 use protocol::{NodeId, SessionId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
-use crate::compat;
 use crate::error::Error;
 
-/// Returns at most `limit` external workers with greater ids than `after`. A cluster of version 3 knows none.
+/// Returns at most `limit` external workers with greater ids than `after`.
 pub async fn page(client: &Client, after: NodeId, limit: u32) -> Result<OutsidePage, Error> {
-    Ok(client.read_if_known(Query::OutsideWorkers { after, limit }).await?.unwrap_or_default())
+    client.read_as(Query::OutsideWorkers { after, limit }).await
 }
 
 /// Returns all external workers.
@@ -35,8 +33,7 @@ pub async fn used_resources(client: &Client) -> Result<BTreeMap<SessionId, Resou
     let mut used = BTreeMap::new();
     loop {
         let after = used.keys().next_back().copied().unwrap_or(SessionId(0));
-        let page: Vec<(SessionId, Resources)> =
-            client.read_if_known(Query::UsedResources { after }).await?.unwrap_or_default();
+        let page: Vec<(SessionId, Resources)> = client.read_as(Query::UsedResources { after }).await?;
         if page.last().is_none_or(|(last, _)| *last <= after) {
             return Ok(used);
         }
@@ -47,12 +44,7 @@ pub async fn used_resources(client: &Client) -> Result<BTreeMap<SessionId, Resou
 /// Returns the nodes and then the external workers, each with its own offer. Adds the drained workers to `pauses`.
 pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<WorkerView>, Error> {
     let workers = all(client).await?;
-    let mut nodes = match client.read_if_known(Query::BareNodes).await? {
-        Some(nodes) => nodes,
-        // `BareNodes` lists each node with only its own offer. An older cluster has only `Nodes`, which adds the offers
-        // of external workers to their nodes, so they are taken out here.
-        None => compat::nodes::without(client.read(Query::Nodes).await?.try_into()?, &workers, pauses),
-    };
+    let mut nodes: Vec<WorkerView> = client.read_as(Query::BareNodes).await?;
     pauses.workers.extend(workers.iter().filter(|view| view.is_drained).map(|view| view.worker.node));
     nodes.extend(workers.into_iter().map(|view| view.worker));
     Ok(nodes)
@@ -61,18 +53,16 @@ pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec
 /// Returns the number of attempts for which the drain of a node or of an external worker waits.
 pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
     if let Some(node) = client.nodes().await?.iter().find(|view| view.node == id) {
-        return if node.assigned == 0 { Ok(0) } else { attempts_drained_with(client, id, node.assigned).await };
+        return if node.assigned == 0 { Ok(0) } else { attempts_drained_with(client, id).await };
     }
     // The query lists the workers after an id, so this worker comes first if it exists.
     let found = page(client, NodeId(id.0.saturating_sub(1)), 1).await?.workers.pop();
     Ok(found.filter(|view| view.worker.node == id).map_or(0, |view| view.worker.assigned))
 }
 
-/// Returns the number of attempts of a node and of the external workers that are drained with it. `all_attempts` also
-/// counts the attempts of the node's other external workers, and is returned if the cluster is too old to tell them
-/// apart.
-async fn attempts_drained_with(client: &Client, node: NodeId, all_attempts: u32) -> Result<u32, Error> {
-    let Some(nodes) = client.read_if_known::<Vec<WorkerView>>(Query::BareNodes).await? else { return Ok(all_attempts) };
+/// Returns the number of attempts of a node and of the external workers that are drained with it.
+async fn attempts_drained_with(client: &Client, node: NodeId) -> Result<u32, Error> {
+    let nodes: Vec<WorkerView> = client.read_as(Query::BareNodes).await?;
     let workers = all(client).await?;
     // A node's drain also waits for its external workers that are drained themselves, or that cannot move to
     // another node.
@@ -84,5 +74,5 @@ async fn attempts_drained_with(client: &Client, node: NodeId, all_attempts: u32)
 
 /// Returns the external workers that have run a task's attempts, each with the number of its attempt.
 pub async fn runners(client: &Client, task: TaskId) -> Result<Vec<(u32, Runner)>, Error> {
-    Ok(client.read_if_known(Query::Runners(task)).await?.unwrap_or_default())
+    client.read_as(Query::Runners(task)).await
 }

@@ -15,7 +15,6 @@ use protocol::state::{
 
 use super::submission;
 use crate::client::{Client, ClientInternals as _};
-use crate::compat;
 use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
 
@@ -44,12 +43,6 @@ pub async fn replay(
     mut known: Vec<TaskDetails>,
     wanted: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
-    // An old cluster does not know the operation `Replay`, so this client submits the new tasks itself. That fallback
-    // is not used if steps must be kept.
-    if wanted.kept_steps.is_empty() && !compat::replays::are_known(client).await? {
-        return Box::pin(compat::replays::submit(client, &known, wanted)).await;
-    }
-
     // Put each task after its dependencies. A task depends only on older tasks, so the ids give that order. A dead task
     // that is itself a replay has a later id, so it is sorted by the id of its original task (`origin`).
     known
@@ -241,7 +234,7 @@ pub(crate) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Ve
 }
 
 /// Returns the description of a task if the task can be replayed.
-pub(crate) fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
+fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> {
     match known {
         Some(known)
             if known.stage.is_dead()

@@ -18,7 +18,6 @@ use protocol::state::{
 use protocol::{TaskId, UnixTime};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
-use crate::compat;
 use crate::error::Error;
 use crate::tasks::hooks::Hook;
 
@@ -140,8 +139,8 @@ pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, E
     let ScheduleDetails { name, edition, schedule, .. } = edited;
     let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
     // The edition identifies the version that was read, and the cluster refuses the write if it is outdated. It is
-    // missing if the cluster is too old, or if the caller's token hides a part of the schedule. The request is then
-    // sent anyway, because its error tells these two cases apart.
+    // missing if the caller's token hides a part of the schedule. The request is then sent anyway, because the token
+    // may not permit it at all.
     match client
         .change_schedule(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next })
         .await
@@ -154,12 +153,9 @@ pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, E
     }
 }
 
-/// Returns the schedules in this range. A cluster that is too old for the query is read with earlier queries.
+/// Returns the schedules in this range.
 pub async fn read(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
-    match client.read_if_known(Query::ScheduleDetails(range.clone())).await? {
-        Some(found) => Ok(found),
-        None => Box::pin(compat::details::schedules(client, range)).await,
-    }
+    client.read_as(Query::ScheduleDetails(range)).await
 }
 
 /// Returns the schedule with this name.
@@ -167,9 +163,9 @@ pub async fn named(client: &Client, name: &str) -> Result<ScheduleDetails, Error
     read(client, ScheduleRange::Named(name.to_owned())).await?.pop().ok_or(Error::NotFound)
 }
 
-/// Returns the last successes and failures of the schedules. A cluster before version 8 records none.
+/// Returns the last successes and failures of the schedules.
 pub async fn runs(client: &Client) -> Result<RunSurvey, Error> {
-    Ok(client.read_if_known::<RunSurvey>(Query::ScheduleRuns { prefix: String::new() }).await?.unwrap_or_default())
+    client.read_as(Query::ScheduleRuns { prefix: String::new() }).await
 }
 
 /// Returns the next scheduled times of a schedule, at most `count`, as milliseconds since 1970.

@@ -10,20 +10,14 @@ use protocol::state::{Operation, Parent, TaskDefinition};
 use protocol::wire::MAX_COMMAND;
 
 use crate::client::Client;
-use crate::compat::parents;
-use crate::error::Error;
 
-/// Returns the attempt whose handler submits these tasks. Returns `None` outside of a handler, if the cluster is too
-/// old to record parents, or if the parent would make the operation too large.
-pub(crate) async fn submitting_attempt<T>(
-    client: &Client,
-    tasks: &[T],
-    size: fn(&T) -> usize,
-) -> Result<Option<Parent>, Error> {
+/// Returns the attempt whose handler submits these tasks. Returns `None` outside of a handler, or if the parent would
+/// make the operation too large.
+pub(crate) fn submitting_attempt<T>(client: &Client, tasks: &[T], size: fn(&T) -> usize) -> Option<Parent> {
     // The client of a handler carries the slot of its attempt, and the slot knows that attempt.
-    let Some(parent) = client.slot.holder() else { return Ok(None) };
+    let parent = client.slot.holder()?;
     let bytes = tasks.iter().map(size).sum::<usize>() + tasks.len() * PARENT_BYTES;
-    Ok((bytes + MARGIN <= MAX_COMMAND && parents::are_known(client).await?).then_some(parent))
+    (bytes + MARGIN <= MAX_COMMAND).then_some(parent)
 }
 
 /// Returns the operation for these tasks. Their trace is left out if it would make the operation too large.

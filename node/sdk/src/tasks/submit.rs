@@ -12,16 +12,16 @@ use std::time::{Duration, SystemTime};
 use api::tasks::signals::random_signal_id;
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::state::bounds::check_tasks;
+use protocol::state::bounds::{check_tasks, fitting};
 use protocol::state::{
     Delivery, Jitter, Operation, SignalWithStart, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView,
     When,
 };
+use protocol::version::Version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::{Client, ClientInternals as _};
-use crate::compat::batches;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
@@ -144,13 +144,13 @@ impl Client {
     /// See [`Error`].
     pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
         // If the whole list fits into one command, it is recorded atomically.
-        if let Some(recorded) = batches::submit_whole(self, &mut tasks).await? {
-            return Ok(recorded);
+        if fitting(&tasks, Version::NEWEST) == tasks.len() {
+            return self.submit_part(tasks).await;
         }
         check_tasks(&tasks)?;
         let mut recorded = Vec::with_capacity(tasks.len());
         while !tasks.is_empty() {
-            let rest = tasks.split_off(batches::always_fitting(&tasks).min(PART));
+            let rest = tasks.split_off(fitting(&tasks, Version::NEWEST).min(PART));
             match self.submit_part(std::mem::replace(&mut tasks, rest)).await {
                 Ok(submitted) => recorded.extend(submitted),
                 Err(why) if recorded.is_empty() => return Err(why),

@@ -12,7 +12,6 @@ use protocol::task_history::{HistoryPage, HistorySearch};
 
 use super::history;
 use crate::client::{Client, ClientInternals as _, unexpected};
-use crate::compat;
 use crate::error::Error;
 
 /// The result of a search.
@@ -52,10 +51,6 @@ impl Client {
 /// Searches for the newest task with a key. If `timeout` expires first, the result has only `Newest::next`, a position
 /// in the history. The caller passes that position as `before` to continue the search.
 pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Duration) -> Result<Newest, Error> {
-    // A cluster of an older version does not build replays itself, so it is asked only for the task that has the key.
-    if !compat::replays::are_known(client).await? {
-        return Ok(in_records(client, Query::TaskWithKey(key.to_owned())).await?.0);
-    }
     // The task in the records is the answer if it has not finished, or if `is_newest` accepts it. Otherwise
     // the history may know a later task whose record has expired.
     let (recorded, view) = in_records(client, Query::NewestWithKey(key.to_owned())).await?;

@@ -150,10 +150,9 @@ impl Limited {
             // from affecting a later job with the same name.
             job.id = Some(Box::pin(self.check_job(job.clone(), action, timeout)).await?);
         }
-        // Record the token's name as the submitter, unless the cluster version is too old to store it.
+        // Record the token's name as the submitter.
         if let CallWork::Write(operation) = &mut work
             && operation.needs_submitter()
-            && Box::pin(crate::compat::has_submitters(&self.client.clone().timeout(timeout))).await?
         {
             operation.set_submitter(&holder.name);
         }

@@ -12,8 +12,8 @@
 //!
 //! * The backup contains every write that was acknowledged before the request.
 //! * If the file cannot be completed, the connection breaks. The part that was sent is not a valid backup either.
-//! * A backup that lacks archived results is completed only for a client that has asked for that. Other clients, such
-//!   as the command line of release 0.10.0, would replace a complete backup with it.
+//! * A backup that lacks archived results is completed only for a client that has asked for that. Other clients would
+//!   replace a complete backup with it.
 //! * This node holds a few chunks at a time, and at most one file of the archive.
 
 use std::io;
@@ -49,11 +49,9 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
     let permit = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
-    // Refuse a command line that is too old to save a backup of this cluster version.
-    crate::compat::check_backup_client(&headers, version)?;
 
     // Describe the backup, and note it in the audit log.
-    let bundles = if crate::compat::has_archive(version) { state.answer(count_bundles(&client)).await? } else { 0 };
+    let bundles = state.answer(count_bundles(&client)).await?;
     let status = state.node.status().await.ok_or_else(not_running)?;
     let description = Description {
         cluster: state.node.identity().cluster.clone(),
@@ -199,5 +197,5 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 const CLIENT_STALLED: &str = "its client has read nothing for a minute, so the cluster has dropped the frozen state";
 
-const INCOMPLETE: &str = "it would lack archived results; `tenure backup save` of release 0.11.0 or later saves the \
+const INCOMPLETE: &str = "it would lack archived results; `tenure backup save` saves the \
                           rest, and so does the parameter `allow_incomplete`";

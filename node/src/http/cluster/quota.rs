@@ -25,8 +25,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<Quota> {
     let client = state.client(&headers);
     let mut quota = Quota::from(state.answer(client.quota()).await?);
-    let all = state.answer(client.read_if_known::<Vec<Capacity>>(Query::Capacities)).await?;
-    if let Some(steps) = all.iter().flatten().find(|capacity| capacity.resource == Resource::Steps) {
+    let all = state.answer(client.read_as::<Vec<Capacity>>(Query::Capacities)).await?;
+    if let Some(steps) = all.iter().find(|capacity| capacity.resource == Resource::Steps) {
         (quota.steps_bytes, quota.steps_max_bytes) = (steps.taken, steps.limit);
     }
     quota.prefixes = state.answer(client.prefix_quotas()).await?.into_iter().map(PrefixQuota::from).collect();

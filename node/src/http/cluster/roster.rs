@@ -179,14 +179,13 @@ impl HttpState {
         Ok(view.roster)
     }
 
-    /// Returns the sessions of the voters, or none if the cluster is too old for that query.
+    /// Returns the sessions of the voters.
     async fn voters(&self, headers: &HeaderMap) -> Result<Vec<WorkerView>, Diagnostic> {
         let client = self.client(headers);
-        Ok(self.answer(client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes)).await?.unwrap_or_default())
+        self.answer(client.read_as(Query::VoterNodes)).await
     }
 
-    /// Refuses a node that never votes. The state does so, too, but its error lacks the node's name, and it checks this
-    /// only from version 8 on.
+    /// Refuses a node that never votes. The state does so, too, but its error lacks the node's name.
     async fn check_may_vote(&self, node: NodeId, headers: &HeaderMap) -> Result<(), Diagnostic> {
         let answer = self.answer(self.client(headers).read(Query::Nodes)).await?;
         let sessions = Vec::<WorkerView>::try_from(answer).map_err(Error::from)?;
@@ -202,7 +201,7 @@ impl HttpState {
     /// Returns the ids and names of the workers that have joined with a token, including workers that are down.
     async fn workers(&self, headers: &HeaderMap) -> Result<Vec<(NodeId, String)>, Diagnostic> {
         let client = self.client(headers);
-        let workers: Vec<JoinedWorker> = self.answer(client.read_if_known(Query::Workers)).await?.unwrap_or_default();
+        let workers: Vec<JoinedWorker> = self.answer(client.read_as(Query::Workers)).await?;
         Ok(workers.into_iter().filter(|worker| !worker.is_removed).map(|worker| (worker.node, worker.name)).collect())
     }
 

@@ -142,7 +142,7 @@ async fn version(state: &HttpState, status: &replica::Status) -> Option<u16> {
         Part::Outside if status.cluster == ClusterId::NONE || !status.master_fresh => {
             Some(state.node.client().seen_version()?.0)
         }
-        Part::Outside => Some(state.node.client().timeout(ROSTER_TIMEOUT).version().await.ok()??.0),
+        Part::Outside => Some(state.node.client().timeout(ROSTER_TIMEOUT).version().await.ok()?.0),
         _ => Some(status.version.0),
     }
 }
@@ -175,14 +175,13 @@ async fn memory(state: &HttpState) -> Option<MemoryStatus> {
 
 async fn archive(state: &HttpState) -> Option<ArchiveStats> {
     let client = state.node.client().timeout(TIMEOUT).stale();
-    client.read_if_known::<ArchiveStats>(Query::Archive).await.ok().flatten()
+    client.read_as(Query::Archive).await.ok()
 }
 
-/// Returns the number of cancelled tasks, or `None` if the read fails. The number is zero in a cluster of the first
-/// release, because that release counts them as failed.
+/// Returns the number of cancelled tasks, or `None` if the read fails.
 async fn cancelled(state: &HttpState) -> Option<u64> {
     let client = state.node.client().timeout(TIMEOUT).stale();
-    client.read_if_known::<u64>(Query::Cancelled).await.ok().map(Option::unwrap_or_default)
+    client.read_as(Query::Cancelled).await.ok()
 }
 
 fn counts(summary: &Summary, cancelled: u64) -> Counts {

@@ -92,7 +92,7 @@ async fn claim(
     let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
 
     let client = state.client(&headers);
-    let (claim, claim_state) = if let Some(key) = IdempotencyKey::from_request(&state, &client, &headers).await? {
+    let (claim, claim_state) = if let Some(key) = IdempotencyKey::from_request(&headers)? {
         claim_with_key(&state, (&client, &headers), key, request).await?
     } else if new.stay {
         let (handle, fence) = explained(&state, &client, &right, ClaimHandle::enter(&client, request).await).await?;
@@ -237,8 +237,7 @@ async fn show(
 
 /// Returns the first claims that wait for a primitive.
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
-    let response = state.answer(client.read_if_known(Question::Waiters(right))).await?;
-    let claims: Vec<(ClaimId, SessionId)> = response.unwrap_or_default();
+    let claims: Vec<(ClaimId, SessionId)> = state.answer(client.read_as(Question::Waiters(right))).await?;
     // The id of a claim is the revision at which it was made, and this node notes when it has seen each revision.
     let times = state.revision_times.lock();
     let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
@@ -361,7 +360,7 @@ async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()
 /// Executes a write to a primitive, with the request's idempotency key if it has one, and returns its revision.
 async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> HandlerResult<Changed> {
     let (client, right) = (state.client(headers), operation.right());
-    let key = IdempotencyKey::from_request(state, &client, headers).await?;
+    let key = IdempotencyKey::from_request(headers)?;
     let result = idempotency::execute(&client, key, IdempotentWrite::Right(operation)).await?;
     let revision = written(explained(state, &client, &right, result).await?)?;
     Ok(changed_at(Some(&right), revision))

@@ -14,7 +14,6 @@ use protocol::state::{Answer as StateAnswer, Idempotent, IdempotentWrite, Operat
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use crate::compat::{has_idempotent_writes, ignores_idempotency_keys};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
@@ -24,12 +23,10 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(idempotency::GET, show);
 }
 
-/// Returns the revision for `Idempotency-Since`, if the cluster is new enough to store idempotency keys.
+/// Returns the revision for `Idempotency-Since`.
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<Idempotency> {
     let (client, mut answer) = (state.client(&headers), Idempotency::default());
-    if state.answer(has_idempotent_writes(&client)).await? {
-        answer.since = Some(state.answer(client.status()).await?.revision.0);
-    }
+    answer.since = Some(state.answer(client.status()).await?.revision.0);
     Ok(answer)
 }
 
@@ -40,12 +37,8 @@ pub(crate) struct IdempotencyKey {
 }
 
 impl IdempotencyKey {
-    /// Returns the key of a request. `None` if it has none, or if the cluster is too old to store it.
-    pub(crate) async fn from_request(
-        state: &HttpState,
-        client: &Client,
-        headers: &HeaderMap,
-    ) -> HandlerResult<Option<Self>> {
+    /// Returns the key of a request, if it has one.
+    pub(crate) fn from_request(headers: &HeaderMap) -> HandlerResult<Option<Self>> {
         let usage_error = |why: String| Diagnostic::new(Code::Usage, why);
         let since = headers.get(SINCE).map(|value| {
             let number = value.to_str().ok().and_then(|text| text.parse().ok());
@@ -57,11 +50,7 @@ impl IdempotencyKey {
             (Some(key), _) if !(1..=MAX_KEY).contains(&key.len()) => {
                 Err(usage_error(format!("`Idempotency-Key` must have 1 to {MAX_KEY} bytes, not {}", key.len())))
             }
-            // A client that sends a revision relies on its key, so an old cluster must refuse the write.
-            (Some(key), since) => {
-                let is_used = since.is_some() || !state.answer(ignores_idempotency_keys(client)).await?;
-                Ok(is_used.then_some(Self { key, since }))
-            }
+            (Some(key), since) => Ok(Some(Self { key, since })),
         }
     }
 }

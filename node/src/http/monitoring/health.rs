@@ -2,8 +2,6 @@
 //! The control plane is the thread of the actors that run consensus, the master and the worker. `readiness.rs` contains
 //! the conditions for readiness.
 
-use std::time::Duration;
-
 use api::cluster::monitoring::{self, HealthQuery};
 use api::diagnostic::{Code, Diagnostic};
 use axum::http::HeaderMap;
@@ -13,7 +11,6 @@ use axum::response::{IntoResponse as _, Response};
 use crate::cluster::readiness;
 use crate::cluster::readiness::ReadinessCheck;
 use crate::cluster::readiness_state::DISK_MAX;
-use crate::compat;
 use crate::http::HttpState;
 use crate::http::server::routes::{HandlerResult, Routes};
 
@@ -30,11 +27,6 @@ async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Ha
 
 async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> HandlerResult {
     let checks = readiness::checks(&*state.node, DISK_MAX).await;
-    if checks.iter().all(|check| check.failure.is_none()) {
-        // A new cluster raises its version just after its first election. Give it a moment, so that a ready node has
-        // all features.
-        compat::await_dates(&state.node.client().timeout(VERSION_WAIT_MAX)).await;
-    }
     Ok(render(&checks, query.verbose))
 }
 
@@ -54,6 +46,3 @@ fn render(checks: &[ReadinessCheck], is_verbose: bool) -> Response {
     }
     (status, text).into_response()
 }
-
-/// The longest wait for a new cluster to raise its version. Probes usually give up after one second.
-const VERSION_WAIT_MAX: Duration = Duration::from_millis(300);

@@ -19,7 +19,7 @@ use sdk::client::{ClientInternals as _, polling};
 
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::cluster::status::{TIMEOUT, summary};
+use crate::http::cluster::status::TIMEOUT;
 use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -68,9 +68,7 @@ pub(crate) async fn record(state: HttpState) {
 async fn totals(state: &HttpState) -> Option<Summary> {
     match state.node.client().timeout(TIMEOUT).read_stale(Query::Totals).await {
         Ok(state::Answer::Totals { summary, suspensions }) => Some(without_suspensions(summary, suspensions)),
-        Err(error) if error.is_retryable() => None,
-        // An older cluster suspends nothing.
-        _ => summary(state).await,
+        _ => None,
     }
 }
 

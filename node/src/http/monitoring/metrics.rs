@@ -125,8 +125,7 @@ async fn restrict_to_prefix(state: &HttpState, stats: StateStats) -> StateStats 
     }
 }
 
-/// Awaits `read`, which returns the rows that the request may see, unless the unfiltered `all` is empty. That keeps a
-/// scrape from waiting in a cluster whose version is too old for the read, because such a cluster has no rows.
+/// Awaits `read`, which returns the rows that the request may see. If the unfiltered `all` is empty, no read is needed.
 async fn visible_rows<T>(all: &[T], read: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
     if all.is_empty() { Vec::new() } else { read.await.unwrap_or_default() }
 }

@@ -14,9 +14,8 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
 use protocol::state::{TaskOutcome, TaskState};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::tasks::details::OutcomeReader;
 
 use super::task;
 use super::task_answer::{self, Details};
@@ -33,8 +32,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     let (client, begin) = (state.client(headers), Instant::now());
     // The query lasts longer than the wait of this function, so the wait ends first.
     let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
-    let reader = OutcomeReader::new(&client).await;
-    let wait_for = |id| reader.wait(id, timeout).map(move |task| (id, task));
+    let wait_for = |id| client.wait_for_outcome(id, timeout).map(move |task| (id, task));
     let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| wait_for(id)).collect();
     let mut found = EndedAndMissing::default();
     if wait.is_zero() {

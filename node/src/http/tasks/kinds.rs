@@ -75,11 +75,7 @@ impl KnownKinds {
 
 /// Returns some kinds that workers offer. They include `wanted` if any worker offers it.
 async fn offered_kinds(client: &Client, wanted: &str) -> Result<BTreeSet<String>, Error> {
-    // A cluster that is too old for this query gives `None`. Then all nodes are listed instead.
-    let workers = match client.read_if_known::<Vec<WorkerView>>(Query::Offering(wanted.to_owned())).await? {
-        Some(workers) => workers,
-        None => client.read(Query::Nodes).await?.try_into()?,
-    };
+    let workers: Vec<WorkerView> = client.read_as(Query::Offering(wanted.to_owned())).await?;
     Ok(workers.into_iter().flat_map(|worker| worker.offer.kinds).collect())
 }
 

@@ -29,7 +29,6 @@ use protocol::state::{Operation, Submitted, TaskDefinition, TaskDetails, TaskOut
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
-use sdk::tasks::details::OutcomeReader;
 use sdk::tasks::explanation::ExplanationFacts;
 use sdk::tasks::once_keys::{KeyUse, note_if_unsuccessful};
 use sdk::tasks::search::{Purge, Purged, Removed};
@@ -104,7 +103,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     let waited = if wait.is_zero() {
         None
     } else {
-        let end = Box::pin(async { OutcomeReader::new(&client).await.wait(id, wait).await });
+        let end = Box::pin(client.wait_for_outcome(id, wait));
         // A stopping node responds with the current state, so that the client can continue at another node.
         state.stopping.run_until_cancelled(state.await_change(&headers, end)).await
     };
@@ -120,12 +119,12 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     Ok(task_answer::task(outcome, details.as_deref().map_or(Details::None, Details::All), &*state.node, &calendar))
 }
 
-/// Reads a task, with its details if the cluster has any.
+/// Reads a task with its details.
 async fn read_details(client: &Client, id: TaskId) -> Result<(TaskOutcome, Option<Box<TaskDetails>>), Error> {
     let (view, mut details) = details::with_view(client, id).await?;
     let mut outcome = TaskOutcome::new(view);
-    outcome.cancelled_output = details.as_mut().and_then(|details| details.cancelled_output.take());
-    Ok((outcome, details.map(Box::new)))
+    outcome.cancelled_output = details.cancelled_output.take();
+    Ok((outcome, Some(Box::new(details))))
 }
 
 async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<ExplainedTask> {

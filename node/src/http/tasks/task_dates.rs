@@ -37,7 +37,7 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
     task.not_before_at = task.not_before_ms.and_then(date);
     task.deadline_at = task.deadline_ms.and_then(date);
     task.ended_at = task.ended_ms.and_then(date);
-    // The difference of dates includes the time without a master. Times from before cluster version 4 have no date, so
+    // The difference of dates includes the time without a master. Times from before release 0.4.0 have no date, so
     // their cluster times are subtracted instead.
     let between = |from_ms: u64, to_ms: u64| {
         let (from_ms, to_ms) = date_ms(from_ms).zip(date_ms(to_ms)).unwrap_or((from_ms, to_ms));

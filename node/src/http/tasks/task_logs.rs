@@ -266,8 +266,7 @@ impl AttemptOutput {
             if node == state.node.identity().node {
                 return Ok(state.node.task_logs().read_view(*attempt, view, offset, wait).await);
             }
-            self.read_remote(node, OutputQuestion { attempt: *attempt, offset, wait }, self.supported_view(view).await?)
-                .await
+            self.read_remote(node, OutputQuestion { attempt: *attempt, offset, wait }, view).await
         };
         let part = tokio::select! {
             part = read => part?,
@@ -282,20 +281,6 @@ impl AttemptOutput {
             return Ok(Part::default());
         }
         Ok(part)
-    }
-
-    /// Returns a view of the log that all nodes understand. In an older cluster, the whole log is returned instead of
-    /// its tail, which is safe because the response names its position.
-    async fn supported_view(&self, view: LogView) -> Result<LogView, Diagnostic> {
-        let client = self.state.node.client();
-        // `LogView::SINCE` is the cluster version that introduced views. `require` fails in an older cluster, whereas
-        // `speaks` returns false.
-        if view.stream.is_some() {
-            self.state.answer(client.require(LogView::SINCE)).await?;
-        } else if view.tail_bytes.is_some() && !self.state.answer(client.speaks(LogView::SINCE)).await? {
-            return Ok(LogView::default());
-        }
-        Ok(view)
     }
 
     /// Asks the node that ran the attempt. Every failure is reported as "not found", so that the HTTP client does not

@@ -9,9 +9,8 @@
 //! and its running attempts. The new node knows nothing of these attempts, so `look_up_move` reads them from the
 //! cluster.
 //!
-//! The module `admission` checks the permissions of the request's token, and `compat` asks whether the cluster version
-//! has a feature. `state.answer` awaits a call to the cluster, and converts its error for the response. In the names of
-//! types, *outside* means an external worker.
+//! The module `admission` checks the permissions of the request's token. `state.answer` awaits a call to the cluster,
+//! and converts its error for the response. In the names of types, *outside* means an external worker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +41,6 @@ use sdk::tasks::outside;
 
 use super::workers::read;
 use crate::cluster::node_access::{Member, name_of};
-use crate::compat;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
@@ -86,15 +84,11 @@ async fn register(
     let defaults = checked_defaults(defaults, &kinds)?;
     let (resources, gpu_ids) = checked_resources(resources, gpu_ids)?;
 
-    // Check that this node and the cluster can take the worker.
+    // Check that this node can take the worker.
     if state.node.is_leaving() {
         return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
     }
     let client = state.client(&headers);
-    if !resources.is_empty() && !state.answer(compat::has_resources(&client)).await? {
-        return Err(Diagnostic::new(Code::Invalid, "a worker cannot offer resources before cluster version 8")
-            .hint("upgrade all nodes, or register without resources"));
-    }
 
     // Build the registration. For a move, it includes the attempts that the worker keeps.
     let can_move = can_move || resume.is_some();
@@ -102,12 +96,6 @@ async fn register(
         Some(resumed) => Some(state.answer(look_up_move(&client, resumed)).await?.ok_or_else(session_ended_error)?),
         None => None,
     };
-    // In cluster version 3, a worker has no session of its own, and its slots count as the node's.
-    let gets_session =
-        moved.is_some() || state.answer(compat::worker_gets_session(&client, !labels.is_empty())).await?;
-    // `knows_parents` lets the worker name, in its polls, the attempts that wait for other tasks. This is allowed even
-    // before version 8, where the master ignores them, so that the worker need not register again after the upgrade.
-    let knows_parents = gets_session;
     let offer = WorkerOffer {
         label: name.unwrap_or_default(),
         slots: slots.unwrap_or(1),
@@ -124,7 +112,7 @@ async fn register(
     };
     let (is_move, requested_ttl) = (moved.is_some(), program.ttl);
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
-    let request = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
+    let request = RegistrationRequest { offer, gpu_ids, defaults, program, moved, token, revocation };
 
     // Wait until the registration has succeeded. If this wait is abandoned, the worker never gets the response and
     // stays silent, so its session expires. A worker that has moved may still run its attempts until then.
@@ -136,15 +124,14 @@ async fn register(
         why = state.until_no_master((requested_ttl / 5).max(MASTER_CHECK_MIN)), if is_move => return Err(why),
     };
 
-    let public_id = gets_session.then(|| worker_id(&secret_id, token).to_string());
     let node = state.node.identity().node.to_string();
     let answer = RegisteredWorker {
         schema: Schema,
+        id: Some(worker_id(&secret_id, token).to_string()),
         worker: secret_id,
-        id: public_id,
-        knows_parents,
-        knows_prefetch: gets_session,
-        knows_stopping: gets_session,
+        knows_parents: true,
+        knows_prefetch: true,
+        knows_stopping: true,
         ttl_ms: millis(granted_ttl),
         node,
         knows_retries: true,
@@ -239,17 +226,15 @@ fn brought_gpus(held: &[(Grant, Options)], claimed: Vec<HeldAttempt>) -> Result<
 }
 
 impl HttpState {
-    /// Records the defaults of a worker, unless the cluster has them or is too old. The defaults are its attempt
-    /// settings for each task type. This is called before every poll: the first poll offers the worker's slots, so the
-    /// defaults must be recorded by then, and an old cluster may be upgraded before a later poll.
+    /// Records the defaults of a worker, unless the cluster has them. The defaults are its attempt settings for each
+    /// task type. This is called before every poll: the first poll offers the worker's slots, so the defaults must be
+    /// recorded by then.
     pub(super) async fn declare_defaults(&self, headers: &HeaderMap, id: &str) -> Result<(), Diagnostic> {
         let workers = self.node.http_workers();
         let Some((address, defaults)) = workers.undeclared(id) else { return Ok(()) };
         let client = self.client(headers);
-        if self.answer(compat::has_defaults(&client)).await? {
-            self.answer(client.write(Operation::DeclareDefaults(address.worker, defaults))).await?;
-            workers.note_declared(id, address);
-        }
+        self.answer(client.write(Operation::DeclareDefaults(address.worker, defaults))).await?;
+        workers.note_declared(id, address);
         Ok(())
     }
 

@@ -14,7 +14,7 @@
 //!
 //! `complete`, `fail` and `suspend` take the same steps. They pass the outcome to the held attempt (`finish`), which is
 //! possible only once, so `is_new` is false for a repeated report. They then wait for the log (`await_verdict`), and
-//! build the response (`recorded`). In between, `before_answer` may delay the response: an older worker abandons its
+//! build the response (`recorded`). In between, `before_answer` may delay the response: a worker may abandon its
 //! open poll when it gets that response, and must first have time to read the attempts that the poll has returned.
 //!
 //! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are longer than
@@ -39,7 +39,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use protocol::backoff::Backoff;
 use protocol::state::bounds::MAX_EFFECTS;
-use protocol::state::{AttemptReport, Delivery, HistoryEvent, Query, StepQuery, TaskState, TaskView};
+use protocol::state::{AttemptReport, Delivery, HistoryEvent, TaskState, TaskView};
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::allocation;
@@ -258,9 +258,6 @@ async fn suspend(
         read(body, r#"{"attempt": "t42#1", "fence": 7, "name": "approval"}"#).inspect_err(&record_refusal)?;
     let (attempt, fence) = (parse_attempt(&report.attempt).inspect_err(&record_refusal)?, Fence(report.fence));
     let suspension = report.suspension().inspect_err(&record_refusal)?;
-    // A master that knows no steps could not decode the outcome.
-    let client = state.client(&headers);
-    state.answer(client.require(Query::Steps(StepQuery::new(attempt.task)).since())).await?;
     let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
         if let Some(last) = &report.progress {
             held.cx.report_progress(TaskProgress::new(last.fraction, &last.text));
@@ -380,9 +377,8 @@ impl HttpState {
     /// Stores the warning about a result before the result, so that no reader misses it.
     async fn warn(&self, headers: &HeaderMap, held: &RelayedAttempt, warning: &str) -> Result<(), Diagnostic> {
         match self.answer(store_detail(&self.client(headers), &held.cx, AttemptReport::warning(warning))).await {
-            // `Invalid`: an older cluster knows no warnings, and stores the result without it. `Fenced`: the result is
-            // late, and its own refusal will tell the worker more.
-            Err(why) if matches!(why.code, Code::Invalid | Code::Fenced) => Ok(()),
+            // The result is late, and its own refusal will tell the worker more.
+            Err(why) if why.code == Code::Fenced => Ok(()),
             stored => stored,
         }
     }

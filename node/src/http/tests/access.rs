@@ -8,9 +8,7 @@ use crate::fixtures::keyring;
 
 /// Returns a server whose clients need tokens.
 fn guarded() -> Fixture {
-    let fixture = protected(None, |settings| settings.needs_token = true);
-    fixture.toy.upgrade();
-    fixture
+    protected(None, |settings| settings.needs_token = true)
 }
 
 impl Fixture {
@@ -108,7 +106,6 @@ async fn a_refusal_names_the_role_that_is_needed() {
 #[tokio::test]
 async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let (toy, stopping) = (Toy::new(), CancellationToken::new());
-    toy.upgrade();
     let node = toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default().into())));
     let tokens = Arc::new(crate::http::access::admission::KnownTokens::new(node.clone(), None));
     let state = HttpState::new(node, STREAMS, stopping.clone(), false);
@@ -318,7 +315,6 @@ async fn a_client_with_the_secret_needs_no_token() {
     let fixture = protected(Some(photos.clone()), |settings| {
         (settings.is_https, settings.needs_token) = (true, true);
     });
-    fixture.toy.upgrade();
     let address = format!("https://{}", fixture.server.address());
     let client = |credentials| Cluster::new([address.clone()]).with(credentials);
     let with_secret = client(Credentials::default().secret(photos).unwrap());

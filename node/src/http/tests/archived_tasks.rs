@@ -6,13 +6,10 @@ use protocol::state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
 use super::*;
 
 #[tokio::test]
-async fn an_archived_task_is_read_once_and_shown_as_in_an_older_cluster() {
+async fn an_archived_task_is_read_once() {
     let fixture = fixture();
     let toy = &fixture.toy;
     let worker = toy.add_worker("tenure.echo");
-    for version in 2..=Version::V10.0 {
-        toy.apply(&Command::Raise { version: Version(version) });
-    }
     let settings = ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_secs(86_400), bytes: 1 << 30 };
     toy.apply(&Command::Archive(ArchiveCommand::Configure(settings)));
     let id = fixture.echo().await;
@@ -25,19 +22,12 @@ async fn an_archived_task_is_read_once_and_shown_as_in_an_older_cluster() {
 
     let list = format!("/v1/tasks?ended={id}");
     let paths = [format!("/v1/tasks/{id}"), format!("/v1/tasks/{id}?wait=30s"), format!("{list}&wait=30s"), list];
-    let read_all = async || {
-        let (mut responses, mut reads) = (Vec::new(), Vec::new());
-        for path in &paths {
-            responses.push(fixture.get(path).await);
-            reads.push(toy.archive_reads.swap(0, Ordering::SeqCst));
-        }
-        (responses, reads)
-    };
-    let (older, reads) = read_all().await;
-    assert_eq!(reads, [1, 2, 2, 2]);
-    assert_eq!((&older[1]["warning"], &older[2]["tasks"][0]["warning"]), (&json!("cut"), &json!("cut")));
-    toy.apply(&Command::Raise { version: Version::V11 });
-    assert_eq!(read_all().await, (older, vec![1; 4]));
+    let mut responses = Vec::new();
+    for path in &paths {
+        responses.push(fixture.get(path).await);
+        assert_eq!(toy.archive_reads.swap(0, Ordering::SeqCst), 1, "{path}");
+    }
+    assert_eq!((&responses[1]["warning"], &responses[2]["tasks"][0]["warning"]), (&json!("cut"), &json!("cut")));
 }
 
 #[tokio::test]
@@ -45,9 +35,6 @@ async fn a_page_of_tasks_ends_when_its_results_are_large() {
     let fixture = fixture();
     let toy = &fixture.toy;
     let worker = toy.add_worker("tenure.echo");
-    for version in 2..=Version::V11.0 {
-        toy.apply(&Command::Raise { version: Version(version) });
-    }
     for _ in 0..8 {
         let task = api::parse::task(&fixture.echo().await).unwrap();
         toy.grant_first(worker, task);

@@ -80,7 +80,6 @@ async fn the_hook_of_a_hook_is_not_read() {
 #[tokio::test]
 async fn no_error_repeats_a_long_input() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let long = "\u{7f}".repeat(100_000);
     for (path, body) in [
         ("/v1/tree:import", json!({ "keys": [{ "key": long }] })),

@@ -65,7 +65,6 @@ async fn without_a_quorum_an_answer_says_whether_it_may_have_been_done() {
 async fn a_change_may_have_been_done_if_the_read_after_it_fails() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     fixture.toy.fails_after_write.store(true, Ordering::SeqCst);
     for (method, path, body) in [
         (Method::PUT, "/v1/schedules/a", json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo" } })),
@@ -184,7 +183,6 @@ async fn metrics_are_prometheus_text() {
 async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     let limit = Request::new(Method::PUT, "/v1/limits/ceph").json(&json!({ "at_once": 1 }));
     fixture.once(limit).await.unwrap();
     for _ in 0..2 {

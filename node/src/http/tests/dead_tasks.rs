@@ -20,9 +20,6 @@ fn ids(list: &Value) -> Vec<&str> {
 async fn dead_tasks_are_listed_replayed_once_and_dropped() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    let early = fixture.cluster.get::<Value>("/v1/tasks?dead").await.unwrap_err();
-    assert!(early.message.contains("this needs cluster version 3"), "{}", early.message);
-    fixture.toy.upgrade();
 
     let (first, second) = (failed(&fixture, worker, "render").await, failed(&fixture, worker, "other").await);
     let waiting = fixture.echo().await;
@@ -64,7 +61,6 @@ async fn dead_tasks_are_listed_replayed_once_and_dropped() {
 async fn a_cancelled_replay_can_be_replayed_with_its_input() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let replay = async |task: &str| fixture.post("/v1/tasks:replay", json!({ "tasks": [task] })).await.unwrap();
     replay(&failed(&fixture, worker, "render").await).await;
     fixture.post("/v1/tasks/t2/cancel", json!({})).await.unwrap();
@@ -76,7 +72,6 @@ async fn a_cancelled_replay_can_be_replayed_with_its_input() {
 async fn a_task_stays_replayed_when_a_replay_in_between_expires() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let replay = |task: &str| fixture.post("/v1/tasks:replay", json!({ "tasks": [task] }));
     replay(&failed(&fixture, worker, "render").await).await.unwrap();
     fixture.post("/v1/tasks:purge", json!({ "all": true })).await.unwrap();
@@ -89,7 +84,6 @@ async fn a_task_stays_replayed_when_a_replay_in_between_expires() {
 async fn a_task_is_replayed_after_the_newer_replay_that_it_needs() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let need = failed(&fixture, worker, "render").await;
     fixture.post("/v1/tasks", json!({ "kind": "render", "after": [need] })).await.unwrap();
     fixture.toy.pass(Duration::ZERO);
@@ -107,7 +101,6 @@ async fn a_task_is_replayed_after_the_newer_replay_that_it_needs() {
 async fn a_task_is_replayed_after_the_resubmission_that_it_needs() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let need = json!({ "kind": "render", "once_key": "night" });
     let failure = || Outcome::Failed { message: "no space".into(), output: "".into(), retry: false };
     fixture.post("/v1/tasks", need.clone()).await.unwrap();
@@ -126,38 +119,28 @@ async fn a_task_is_replayed_after_the_resubmission_that_it_needs() {
 }
 
 #[tokio::test]
-async fn a_replay_without_a_needed_result_warns_in_an_old_and_a_new_cluster() {
-    for newest in [Version::V8, Version::NEWEST] {
-        let fixture = fixture();
-        let worker = fixture.toy.add_worker("render");
-        for version in (2..=newest.0).map(Version) {
-            fixture.toy.apply(&Command::Raise { version });
-        }
-        let need = failed(&fixture, worker, "render").await;
-        fixture.post("/v1/tasks", json!({ "kind": "render", "after": [need] })).await.unwrap();
-        fixture.toy.pass(Duration::ZERO);
-        let answer = fixture.post("/v1/tasks:replay", json!({ "tasks": ["t2"] })).await.unwrap();
-        assert!(answer["tasks"][0]["warning"].as_str().unwrap().starts_with("t3 runs without the result of t1"));
-    }
+async fn a_replay_without_a_needed_result_warns() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    let need = failed(&fixture, worker, "render").await;
+    fixture.post("/v1/tasks", json!({ "kind": "render", "after": [need] })).await.unwrap();
+    fixture.toy.pass(Duration::ZERO);
+    let answer = fixture.post("/v1/tasks:replay", json!({ "tasks": ["t2"] })).await.unwrap();
+    assert!(answer["tasks"][0]["warning"].as_str().unwrap().starts_with("t3 runs without the result of t1"));
 }
 
 #[tokio::test]
-async fn a_replay_changes_options_in_an_old_and_a_new_cluster() {
-    for newest in [Version::V8, Version::NEWEST] {
-        let fixture = fixture();
-        let worker = fixture.toy.add_worker("render");
-        for version in (2..=newest.0).map(Version) {
-            fixture.toy.apply(&Command::Raise { version });
-        }
-        let dead = failed(&fixture, worker, "render").await;
-        let changes = json!({ "retries": 7, "timeout_ms": 9_000, "keep_ms": 3_600_000, "needs": { "a": "1" } });
-        let wanted = json!({ "tasks": [dead], "changes": changes });
-        assert_eq!(fixture.post("/v1/tasks:drop", wanted.clone()).await.unwrap_err().code, Code::Usage);
-        fixture.post("/v1/tasks:replay", wanted).await.unwrap();
-        let shown = fixture.get("/v1/tasks/t2").await;
-        for (name, value) in changes.as_object().unwrap() {
-            assert_eq!(&shown["options"][name], value, "{name}");
-        }
+async fn a_replay_changes_options() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    let dead = failed(&fixture, worker, "render").await;
+    let changes = json!({ "retries": 7, "timeout_ms": 9_000, "keep_ms": 3_600_000, "needs": { "a": "1" } });
+    let wanted = json!({ "tasks": [dead], "changes": changes });
+    assert_eq!(fixture.post("/v1/tasks:drop", wanted.clone()).await.unwrap_err().code, Code::Usage);
+    fixture.post("/v1/tasks:replay", wanted).await.unwrap();
+    let shown = fixture.get("/v1/tasks/t2").await;
+    for (name, value) in changes.as_object().unwrap() {
+        assert_eq!(&shown["options"][name], value, "{name}");
     }
 }
 
@@ -165,7 +148,6 @@ async fn a_replay_changes_options_in_an_old_and_a_new_cluster() {
 async fn the_input_of_a_task_is_shown_until_it_is_done() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let input = async |id: &str| fixture.cluster.get::<Value>(format!("/v1/tasks/{id}/input")).await;
     let dead = input(&failed(&fixture, worker, "render").await).await.unwrap();
     assert_eq!((&dead["input"], &dead["input_encoding"]), (&json!("in"), &json!("utf-8")));
@@ -183,7 +165,6 @@ async fn the_input_of_a_task_is_shown_until_it_is_done() {
 #[tokio::test]
 async fn a_task_shows_the_options_that_it_was_submitted_with() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let options = json!({
         "delivery": "at-least-once", "retries": 7, "backoff_ms": 250, "timeout_ms": 9_000, "priority": -2,
         "keep_ms": 7_200_000, "needs": { "gpu": "1" }, "limits": ["db"], "one_per": "customer-17",
@@ -199,7 +180,6 @@ async fn a_task_shows_the_options_that_it_was_submitted_with() {
 async fn the_library_replays_many_dead_tasks_in_their_order() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let mut dead = Vec::new();
     for _ in 0..5 {
         dead.push(api::parse::task(&failed(&fixture, worker, "render").await).unwrap());
@@ -218,7 +198,6 @@ async fn the_library_replays_many_dead_tasks_in_their_order() {
 async fn an_explanation_names_the_reason_with_and_without_a_master() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     let task = json!({ "kind": "tenure.echo", "needs": { "gpu": "1" } });
     let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
     let path = format!("/v1/tasks/{id}/explain");

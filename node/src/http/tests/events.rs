@@ -28,7 +28,6 @@ fn ids(page: &Value) -> Vec<&str> {
 #[tokio::test]
 async fn events_are_read_in_pages_that_name_a_gap() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     fixture.toy.happen("7-1", "node.lost", None);
     fixture.toy.happen("9-1", "task.failed", Some("t42"));
     let all = fixture.get("/v1/events").await;
@@ -51,7 +50,6 @@ async fn events_are_read_in_pages_that_name_a_gap() {
 #[tokio::test]
 async fn a_stream_names_a_gap_and_continues_after_the_last_event_of_the_client() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     fixture.toy.happen("7-1", "node.lost", None);
     let mut stream = fixture.stream("/v1/events?watch").await;
     stream.until(r#""id":"7-1""#).await;
@@ -68,7 +66,6 @@ async fn a_stream_names_a_gap_and_continues_after_the_last_event_of_the_client()
 #[tokio::test]
 async fn a_token_with_a_prefix_sees_its_own_events_and_those_of_the_cluster() {
     let fixture = protected(None, |settings| settings.needs_token = true);
-    fixture.toy.upgrade();
     fixture.toy.happen("7-1", "node.lost", None);
     fixture.toy.happen("7-2", "task.failed", Some("photos/a"));
     fixture.toy.happen("7-3", "task.failed", Some("videos/a"));

@@ -161,12 +161,7 @@ async fn a_conflict_names_its_key() {
 async fn a_write_with_an_idempotency_key_is_executed_once() {
     let fixture = fixture();
     let put = |key: &str| Request::new(Method::PUT, "/v1/kv/a").bytes("1").header("idempotency-key", key);
-    assert_eq!(fixture.get("/v1/idempotency").await.get("since"), None);
-    let in_new_cluster = fixture.once(put("early").header("x-timeout-ms", "200")).await.unwrap_err();
-    assert!(in_new_cluster.message.contains("needs cluster version 11"), "{in_new_cluster:?}");
-    (2..=Version::V10.0).for_each(|number| drop(fixture.toy.apply(&Command::Raise { version: Version(number) })));
-    fixture.once(put("ignored")).await.unwrap();
-    fixture.toy.upgrade();
+    fixture.once(put("first")).await.unwrap();
     let since = fixture.get("/v1/idempotency").await["since"].to_string();
     let session = fixture.session().await;
     let requests = [

@@ -10,9 +10,6 @@ async fn a_limit_is_set_holds_tasks_back_and_is_removed() {
         let request = Request::new(Method::PUT, "/v1/limits/ceph").json(&limit);
         fixture.once(request).await.map(|reply| reply.json::<Value>().unwrap())
     };
-    let early = put(json!({ "at_once": 1 })).await.unwrap_err();
-    assert!(early.message.contains("version 3"), "{}", early.message);
-    fixture.toy.upgrade();
     let limit = put(json!({ "at_once": 1, "starts": 100 })).await.unwrap();
     assert_eq!((&limit["at_once"], &limit["starts"], &limit["per_ms"]), (&json!(1), &json!(100), &json!(60_000)));
 
@@ -45,7 +42,6 @@ async fn a_limit_is_set_holds_tasks_back_and_is_removed() {
 async fn a_schedule_and_a_replay_keep_the_limits_of_their_tasks() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
     let waiting = async || fixture.get("/v1/limits/ceph").await["waiting"].clone();
     let schedule = json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "limits": ["ceph"] } });

@@ -49,9 +49,9 @@ use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::archive::{ArchiveStats, BundleFiles, FileName, Unavailable};
 use protocol::state::{
     ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, JobAnswer, MasterCommand, Offer,
-    OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
+    OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerOffer, WorkerView,
 };
-use protocol::version::Version;
+use protocol::version::{Build, Version};
 use protocol::waits::TaskWait;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 use sdk::client::{Backend, Client};
@@ -106,6 +106,9 @@ impl BundleFiles for NoFiles {
 impl Toy {
     fn new() -> Arc<Self> {
         let mut state = State::default();
+        while state.version() < Version::NEWEST {
+            state.apply(ClusterTime(1), &Command::Raise { version: state.version().next() }, &mut Vec::new());
+        }
         let ttl = Duration::from_secs(3600);
         let answer = state.apply(ClusterTime(1), &Command::Register { ttl }, &mut Vec::new());
         let Answer::Registered(session) = answer else { panic!("no session: {answer:?}") };
@@ -140,15 +143,6 @@ impl Toy {
         read.answer(&mut NoFiles).unwrap()
     }
 
-    /// Raises the cluster from the first version to the newest one.
-    fn upgrade(&self) {
-        let mut version = Version::FIRST;
-        while version < Version::NEWEST {
-            version = version.next();
-            self.apply(&Command::Raise { version });
-        }
-    }
-
     /// Lets cluster time pass, and removes what has expired by then.
     fn pass(&self, span: Duration) {
         let mut guard = self.state.lock();
@@ -163,7 +157,9 @@ impl Toy {
 
     /// Does the same for the node with this id.
     fn add_worker_at(&self, node: NodeId, kind: &str) -> SessionId {
-        let offer = Offer { label: "n2".into(), slots: 2, kinds: [kind.to_owned()].into(), ..Offer::default() };
+        let build = Some(Build { speaks: Version::NEWEST, release: "test".into() });
+        let kinds = [kind.to_owned()].into();
+        let offer = WorkerOffer { label: "n2".into(), slots: 2, kinds, build, ..WorkerOffer::default() };
         let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(60));
         self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }));
         let guard = self.state.lock();

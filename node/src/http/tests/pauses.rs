@@ -6,9 +6,6 @@ use super::*;
 async fn a_kind_is_listed_paused_drained_and_resumed() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
-    let early = fixture.post("/v1/kinds/tenure.echo/pause", json!({})).await.unwrap_err();
-    assert!(early.message.contains("version 3"), "{}", early.message);
-    fixture.toy.upgrade();
     let task = || fixture.post("/v1/tasks", json!({ "kind": "tenure.echo" }));
     task().await.unwrap();
     let paused = fixture.post("/v1/kinds/tenure.echo/pause", json!({})).await.unwrap();
@@ -33,7 +30,6 @@ async fn a_kind_is_listed_paused_drained_and_resumed() {
 async fn a_drain_waits_for_the_tasks_of_the_worker() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     for _ in 0..2 {
         fixture.echo().await;
     }

@@ -14,9 +14,6 @@ async fn a_task_can_start_later_after_others_and_until_a_deadline() {
         task["kind"] = "tenure.echo".into();
         fixture.post("/v1/tasks", task)
     };
-    let early = submit(json!({ "start_in_ms": 1_000 })).await.unwrap_err();
-    assert!(early.message.contains("version 3"), "{}", early.message);
-    fixture.toy.upgrade();
     submit(json!({ "deadline_in_ms": 60_000 })).await.unwrap();
     submit(json!({ "after": ["t1"], "start_in_ms": 1_000 })).await.unwrap();
     assert!(fixture.get("/v1/tasks/t1").await["deadline_ms"].is_u64());
@@ -46,7 +43,6 @@ async fn a_task_can_start_later_after_others_and_until_a_deadline() {
 async fn a_schedule_is_added_shown_run_paused_and_removed() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     let put = async |schedule: Value| {
         let request = Request::new(Method::PUT, "/v1/schedules/nightly").json(&schedule);
         fixture.once(request).await.map(|reply| reply.json::<Value>().unwrap())
@@ -101,7 +97,6 @@ async fn a_team_sees_only_the_details_of_its_own_kinds() {
 #[tokio::test]
 async fn a_command_is_cut_and_hidden_from_observers() {
     let fixture = protected(None, |settings| settings.needs_token = true);
-    fixture.toy.upgrade();
     unlimited(&fixture).set_schedule("long", hourly(&["echo", &"€".repeat(1_000)])).await.unwrap();
     for (role, is_shown) in [(ClientRole::Observer, false), (ClientRole::Submitter, true)] {
         let access = Access { role, prefix: String::new() };
@@ -119,7 +114,6 @@ async fn a_command_is_cut_and_hidden_from_observers() {
 #[tokio::test]
 async fn a_run_has_the_options_of_a_recurring_submission() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let (client, hour) = (unlimited(&fixture), Duration::from_secs(3_600));
     let task = || client.submit_raw("mail", "").header("id", "7").backoff_max(hour).deadline_in(hour);
     assert!(client.recurring("s", Timing::Every(hour), task().after([protocol::TaskId(1)])).await.is_err());
@@ -135,7 +129,6 @@ async fn a_run_has_the_options_of_a_recurring_submission() {
 #[tokio::test]
 async fn a_change_keeps_all_that_it_does_not_name() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let client = unlimited(&fixture);
     let stored = async || sdk::tasks::schedules::named(&client, "s").await.unwrap().schedule;
     let change = |request: Value| fixture.post("/v1/schedules/s/settings", request);
@@ -168,7 +161,6 @@ async fn a_change_keeps_all_that_it_does_not_name() {
 #[tokio::test]
 async fn a_comparison_sees_the_input_and_changes_nothing() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let put = async |payload: u32, compare_only: bool| {
         let task = json!({ "kind": "tenure.echo", "payload": payload });
         let schedule = json!({ "cron": "@daily", "task": task, "compare_only": compare_only });
@@ -190,7 +182,6 @@ fn hourly(command: &[&str]) -> Schedule {
 #[tokio::test]
 async fn a_schedule_belongs_to_its_application_until_it_is_replaced() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let put = async |app: Option<&str>| {
         let schedule = json!({ "cron": "@daily", "task": { "kind": "tenure.echo" }, "app": app });
         let request = Request::new(Method::PUT, "/v1/schedules/nightly").json(&schedule);

@@ -10,7 +10,6 @@ const SET: &str = "eu/50%.ü";
 #[tokio::test]
 async fn a_shard_moves_when_its_holder_has_released_it() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let (cluster, old, new) = (&fixture.cluster, fixture.session().await, fixture.session().await);
     let join = |session: &str, count| {
         cluster.fetch(shards::JOIN.request((SET, session), &NewShardMember { count, value: "a:1".into() }))
@@ -48,18 +47,5 @@ async fn a_shard_moves_when_its_holder_has_released_it() {
     assert!(cluster.call(shards::DRAIN, (SET, &old), &()).await.unwrap().grants[0].is_revoked);
     for _ in 0..2 {
         assert!(!cluster.call(shards::LEAVE, (SET, &old), &()).await.unwrap().is_member);
-    }
-}
-
-#[tokio::test]
-async fn a_cluster_with_an_older_node_is_not_asked_about_shards_or_actors() {
-    let fixture = fixture();
-    fixture.toy.add_worker("of.an.old.build");
-    for request in [
-        Request::get("/v1/shards/a/members/s1"),
-        Request::post("/v1/shards/a/members/s1/drain"),
-        Request::post("/v1/actors/a/b/call").json(&json!({ "message": 1 })),
-    ] {
-        assert!(fixture.once(request).await.unwrap_err().message.contains("needs cluster version 6"));
     }
 }

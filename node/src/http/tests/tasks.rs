@@ -26,7 +26,6 @@ async fn a_submitted_task_can_be_read_waited_for_and_listed() {
 async fn a_wait_tells_the_warning_on_nodes_with_and_without_the_log() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     let id = fixture.echo().await;
     let task = api::parse::task(&id).unwrap();
     fixture.toy.grant_first(worker, task);
@@ -101,8 +100,6 @@ async fn an_idempotency_key_names_one_task() {
     assert_eq!(first["id"], second["id"]);
     assert_eq!((&first["fresh"], &second["fresh"]), (&json!(true), &json!(false)));
 
-    assert_eq!(fixture.once(Request::get("/v1/tasks?once_key=same")).await.unwrap_err().code, Code::Invalid);
-    fixture.toy.upgrade();
     assert_eq!(fixture.get("/v1/tasks?once_key=same").await["tasks"][0]["id"], first["id"]);
     assert_eq!(fixture.get("/v1/tasks?once_key=other").await["tasks"], json!([]));
     assert_eq!(fixture.once(Request::get("/v1/tasks?once_key=same&dead")).await.unwrap_err().code, Code::Usage);
@@ -210,7 +207,6 @@ async fn any_text_can_be_a_once_key() {
 #[tokio::test]
 async fn a_once_key_of_another_kind_gets_a_note() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let task = |kind: &str| json!({ "kind": kind, "once_key": "k", "queue": true });
     let tasks = ["charge", "charge", "ship"].map(task);
     let batch = fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
@@ -233,7 +229,6 @@ async fn a_once_key_does_not_tell_the_kind_of_another_team() {
 #[tokio::test]
 async fn the_once_key_of_a_cancelled_task_gets_a_note_unless_it_was_drawn() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     for (id, key, has_note) in [("t1", "order".to_owned(), true), ("t2", format!("tenure.echo#auto-{:032}", 7), false)]
     {
         let task = json!({ "kind": "tenure.echo", "once_key": key });
@@ -257,22 +252,18 @@ async fn a_condition_finds_a_task_behind_thousands_of_others() {
     }
     let conditions =
         ["state=failed", "state=lost,failed&limit=1000", "kind=render&limit=1", "state=failed&kind=render"];
-    for is_upgraded in [false, true] {
-        for condition in conditions {
-            for order in ["newest", "after=t0"] {
-                let found = fixture.get(&format!("/v1/tasks?{order}&{condition}")).await;
-                let count = found["tasks"].as_array().unwrap().len();
-                assert_eq!((&found["tasks"][0]["id"], count), (&old, 1), "{order} {condition}");
-            }
+    for condition in conditions {
+        for order in ["newest", "after=t0"] {
+            let found = fixture.get(&format!("/v1/tasks?{order}&{condition}")).await;
+            let count = found["tasks"].as_array().unwrap().len();
+            assert_eq!((&found["tasks"][0]["id"], count), (&old, 1), "{order} {condition}");
         }
-        assert_eq!(fixture.get("/v1/tasks?state=failed&since=0&newest").await["tasks"], json!([]));
-        assert_eq!(fixture.get("/v1/tasks?state=failed&since=1h").await["tasks"][0]["id"], old);
-        let no_kind = "x".repeat(300);
-        assert_eq!(fixture.get(&format!("/v1/tasks?kind={no_kind}")).await["tasks"], json!([]));
-        let pages = fixture.toy.pages.swap(0, Ordering::SeqCst);
-        assert_eq!(pages == 0, is_upgraded, "{pages} pages were read; the newest version needs none");
-        fixture.toy.upgrade();
     }
+    assert_eq!(fixture.get("/v1/tasks?state=failed&since=0&newest").await["tasks"], json!([]));
+    assert_eq!(fixture.get("/v1/tasks?state=failed&since=1h").await["tasks"][0]["id"], old);
+    let no_kind = "x".repeat(300);
+    assert_eq!(fixture.get(&format!("/v1/tasks?kind={no_kind}")).await["tasks"], json!([]));
+    assert_eq!(fixture.toy.pages.load(Ordering::SeqCst), 0, "a search reads no pages");
     let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
     let found = library.find_tasks(10, |task| task.kind == "render").await.unwrap();
     assert_eq!(found.iter().map(|task| task.id).collect::<Vec<_>>(), [TaskId(1)]);
@@ -282,7 +273,6 @@ async fn a_condition_finds_a_task_behind_thousands_of_others() {
 async fn a_search_goes_on_where_the_last_page_ended() {
     let fixture = fixture();
     fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let kinds = ["render", "tenure.echo", "tenure.echo"].map(|kind| json!({ "kind": kind }));
     let tasks: Vec<Value> = (0..100).flat_map(|_| kinds.clone()).collect();
     fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
@@ -306,10 +296,6 @@ async fn waiting_tasks_are_removed_by_conditions() {
     let render = || fixture.post("/v1/tasks", json!({ "kind": "render" }));
     let purge = |conditions: Value| fixture.post("/v1/tasks:purge", conditions);
     render().await.unwrap();
-    let early = purge(json!({ "all": true })).await.unwrap_err();
-    assert_eq!(early.code, Code::Invalid);
-    assert!(early.message.contains("this needs cluster version 3"), "{}", early.message);
-    fixture.toy.upgrade();
 
     let attempt = Attempt { task: TaskId(1), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
@@ -355,7 +341,6 @@ async fn waiting_tasks_are_removed_by_conditions() {
 async fn a_withdrawal_cancels_only_the_named_tasks_that_have_not_begun() {
     let fixture = fixture();
     let session = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     fixture.post("/v1/tasks:batch", json!({ "tasks": vec![json!({ "kind": "render" }); 5] })).await.unwrap();
     let attempt = Attempt { task: TaskId(2), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
@@ -371,7 +356,6 @@ async fn a_withdrawal_cancels_only_the_named_tasks_that_have_not_begun() {
 async fn a_full_cluster_names_the_reason_and_everything_else_goes_on() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
-    fixture.toy.upgrade();
     let set = |bytes: u64| fixture.once(Request::new(Method::PUT, "/v1/quota").json(&json!({ "quota_bytes": bytes })));
     let refused = set(1 << 20).await.unwrap_err();
     assert!(refused.code == Code::Invalid && refused.message.contains("64 MiB"), "{}", refused.message);
@@ -436,7 +420,6 @@ async fn a_command_that_was_cancelled_before_an_upgrade_keeps_its_output() {
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session }));
     handle.cancel("").await.unwrap();
     client.kv().put("tenure/output/t1", "so far").await.unwrap();
-    fixture.toy.upgrade();
     assert_eq!(fixture.get("/v1/tasks/t1").await["output"], "so far");
 }
 
@@ -445,9 +428,6 @@ async fn a_task_is_shown_with_its_tenant() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
     let submit = || fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "tenant": "acme" }));
-    let early = submit().await.unwrap_err();
-    assert!(early.message.contains("needs cluster version"), "{}", early.message);
-    fixture.toy.upgrade();
     submit().await.unwrap();
     fixture.echo().await;
     let tasks = fixture.get("/v1/tasks").await["tasks"].clone();
@@ -464,9 +444,6 @@ async fn a_task_can_be_attached_to_a_session_but_a_schedule_cannot() {
     let fixture = fixture();
     let session = fixture.session().await;
     let task = |session: &str| json!({ "kind": "job", "queue": true, "attached_to": session });
-    let early = fixture.post("/v1/tasks", task(&session)).await.unwrap_err();
-    assert!(early.message.contains("version 4"), "{}", early.message);
-    fixture.toy.upgrade();
     fixture.post("/v1/tasks", task(&session)).await.unwrap();
     assert_eq!(fixture.get("/v1/tasks/t1").await["attached_to"], json!(session));
     assert_eq!(fixture.post("/v1/tasks", task("mine")).await.unwrap_err().code, Code::Usage);

@@ -5,7 +5,6 @@ use super::*;
 #[tokio::test]
 async fn steps_are_executed_all_or_none_and_a_refusal_names_its_step() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let steps = json!([
         { "create": "jobs", "container": true },
         { "create": "jobs/j-", "numbered": true, "value": "one" },
@@ -34,7 +33,6 @@ async fn steps_are_executed_all_or_none_and_a_refusal_names_its_step() {
 #[tokio::test]
 async fn an_import_keeps_the_history_and_only_an_admin_passes_its_access_list() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let key = json!({
         "key": "vault", "value": "gold", "value_encoding": "utf-8", "access": ["digest:ada:aGFzaA==:cdrwa", "ip:::1:r"],
         "container": false, "version": 7, "access_version": 1, "children_created": 40,

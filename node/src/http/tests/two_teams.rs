@@ -39,7 +39,6 @@ impl TwoTeams {
         // All attempts run on the first one, because only its logs can be read.
         let node = fixture.toy.add_worker_at(TOY_NODE, "alpha.job");
         fixture.toy.add_worker("bravo.job");
-        fixture.toy.upgrade();
         // The objects of `bravo` have the smaller ids, so they are on the first page of each list.
         let bravo = Team::settle(&fixture, "bravo", node).await;
         let alpha = Team::settle(&fixture, "alpha", node).await;

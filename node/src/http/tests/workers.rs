@@ -14,9 +14,7 @@ const COMMIT_TIME: Duration = Duration::from_millis(20);
 impl Fixture {
     /// Registers a worker and returns the path of its requests.
     pub(super) async fn register(&self) -> String {
-        // Later, the cluster would refuse the session of this node, which announces no build.
         self.toy.add_worker_at(TOY_NODE, "resize");
-        self.toy.upgrade();
         let worker = self.post("/v1/workers", json!({ "kinds": ["resize"], "ttl_ms": 60_000 })).await.unwrap();
         format!("/v1/workers/{}", worker["worker"].as_str().unwrap())
     }

@@ -11,13 +11,12 @@ use super::Relayed;
 
 /// The attempts, each identified by the fencing token of its grant.
 ///
-/// An attempt's *owner* is the external worker to which it is granted, identified by its `Address`. In cluster version
-/// 3, external workers have no sessions, so their attempts are granted to the node. All of these have the owner `None`.
+/// An attempt's *owner* is the external worker to which it is granted, identified by its `Address`.
 #[derive(Default)]
 pub(super) struct RelayedAttempts {
     /// The owner of each attempt, which completes its key in `by_owner`.
-    owners: BTreeMap<Fence, Option<Address>>,
-    by_owner: BTreeMap<(Option<Address>, Fence), Relayed>,
+    owners: BTreeMap<Fence, Address>,
+    by_owner: BTreeMap<(Address, Fence), Relayed>,
 }
 
 impl RelayedAttempts {
@@ -41,16 +40,16 @@ impl RelayedAttempts {
     }
 
     /// Returns the attempts of one owner, in the order of their fencing tokens.
-    pub(super) fn of_owner(&self, owner: Option<Address>) -> impl Iterator<Item = &Relayed> {
+    pub(super) fn of_owner(&self, owner: Address) -> impl Iterator<Item = &Relayed> {
         self.by_owner.range(keys_of(owner)).map(|(_, relayed)| relayed)
     }
 
     /// Returns the attempts of one owner mutably, in the order of their fencing tokens.
-    pub(super) fn of_owner_mut(&mut self, owner: Option<Address>) -> impl Iterator<Item = &mut Relayed> {
+    pub(super) fn of_owner_mut(&mut self, owner: Address) -> impl Iterator<Item = &mut Relayed> {
         self.by_owner.range_mut(keys_of(owner)).map(|(_, relayed)| relayed)
     }
 }
 
-fn keys_of(owner: Option<Address>) -> RangeInclusive<(Option<Address>, Fence)> {
+fn keys_of(owner: Address) -> RangeInclusive<(Address, Fence)> {
     (owner, Fence(0))..=(owner, Fence(u64::MAX))
 }

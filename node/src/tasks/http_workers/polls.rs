@@ -16,8 +16,7 @@
 //! # The way of an attempt
 //!
 //! 1. The master grants the attempt to a worker, its `owner`, and this node queues it in the `table` as a `Relayed`.
-//!    The table also has a record for each worker, under the secret `id` that the worker sends with its polls. In an
-//!    old cluster, workers have no sessions, so attempts are granted to the node and have no owner.
+//!    The table also has a record for each worker, under the secret `id` that the worker sends with its polls.
 //! 2. `take` puts the attempt into a response, which makes the polling worker its `holder`.
 //! 3. Later polls list the attempt by its fencing token. If one omits it, the worker has dropped it. Each attempt has a
 //!    small state machine that decides this, and `self.step` gives it the inputs `Fetched` and `Polled`.
@@ -143,11 +142,10 @@ impl HttpWorkers {
         worker.polls += u64::from(poll.held.is_some());
         worker.intake.has_parents = !poll.parents.is_empty();
 
-        // Tell the worker state machine, once, that the worker allows prefetching. `stay` is the worker's connection to
-        // this node, and is `None` for a worker without a session.
-        if let Some(stay) = worker.stay.as_mut().filter(|stay| poll.prefetch && !stay.prefetches) {
-            stay.prefetches = true;
-            self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
+        // Tell the worker state machine, once, that the worker allows prefetching.
+        if poll.prefetch && !worker.stay.prefetches {
+            worker.stay.prefetches = true;
+            self.tell(Input::Outside(worker.address(), OutsideInput::AllowPrefetch));
         }
 
         // Update each attempt that the worker has fetched: whether it lends its slot, and whether the worker still has
@@ -159,8 +157,7 @@ impl HttpWorkers {
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
         for relayed in attempts.of_owner_mut(worker.address()).filter(|relayed| relayed.is_running_at(id)) {
             let fence = relayed.fence();
-            // Only a worker with a session, whose attempts have an owner, can lend slots.
-            let loan = relayed.owner.and(loans.get(&fence).copied()).unwrap_or(Loan::None);
+            let loan = loans.get(&fence).copied().unwrap_or(Loan::None);
             if std::mem::replace(&mut relayed.loan, loan) != loan {
                 self.tell(Input::Lend { fence, loan });
             }

@@ -4,9 +4,9 @@
 //! sent an attempt that a later poll does not list, that attempt counts as dropped. The worker sends the outcome of an
 //! attempt in a *report*.
 //!
-//! Suppose that a worker has a poll open when its attempt A ends. It reports A, abandons the poll, and sends a new one,
-//! as `tenure worker exec` of release 0.3.0 does. If the node has just put attempt B into the abandoned poll's
-//! response, the worker never sees B. So B counts as dropped, and an at-most-once task would be lost without any fault.
+//! Suppose that a worker has a poll open when its attempt A ends. It reports A, abandons the poll, and sends a new one.
+//! If the node has just put attempt B into the abandoned poll's response, the worker never sees B. So B counts as
+//! dropped, and an at-most-once task would be lost without any fault.
 //!
 //! A poll with a key is safe, because the worker can ask for the same response again. Two rules protect the others:
 //!

@@ -8,9 +8,6 @@
 //! running attempts along. Its time at one node is a *stay*. An `Address` identifies a stay by the public id and the
 //! number of moves.
 //!
-//! In cluster version 3, a worker has no session of its own and no stay. Its slots are offered as a part of the node's
-//! own slots, and it is called a *share*.
-//!
 //! The lease is decided by the node's worker state machine. `tell` sends an input to that machine, and `hear` handles
 //! its events. For example, `record_sign_of_life` sends `Heard(7)` for the seventh request of a worker, and
 //! `await_renewal` delays the response until the machine has replied with `Renewed(7)` or a higher number. The
@@ -22,15 +19,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::sorting::{CollectTree as _, OrderBy as _};
+use protocol::sorting::CollectTree as _;
 use protocol::state::bounds::MAX_KIND;
 use protocol::state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
-use protocol::worker::{self, Address, ExternalWorkerEvent, Input, Moved, OutsideInput, PollFacts, Share};
+use protocol::worker::{self, Address, ExternalWorkerEvent, Input, Moved, OutsideInput, PollFacts};
 use protocol::{Fence, Incarnation, NodeId};
 use sdk::error::Error;
 use sdk::os::service_thread::vital;
@@ -47,8 +44,6 @@ pub(crate) struct RegistrationRequest {
     pub(crate) defaults: KindDefaults,
     /// Facts about the program itself, such as the time for which it may be silent.
     pub(crate) program: Program,
-    /// False in cluster version 3, where it becomes a share of the node.
-    pub(crate) gets_session: bool,
     pub(crate) moved: Option<Move>,
     pub(crate) token: Option<TokenHash>,
     /// Resolves when the token was revoked.
@@ -67,7 +62,7 @@ pub(crate) struct Move {
     pub(crate) ran: BTreeMap<Fence, Duration>,
 }
 
-/// The state of a worker with a session, for as long as it is connected to this node.
+/// The state of a worker for as long as it is connected to this node.
 pub(super) struct WorkerStay {
     pub(super) address: Address,
     /// The attempts that it has brought from another node, and the time for which each had run.
@@ -86,8 +81,9 @@ pub(super) struct WorkerStay {
 /// A request of a worker that was passed on to the state machine.
 struct SignOfLife {
     ttl: Duration,
-    /// Its number and the responses of the state machine. `None` for a share.
-    awaited: Option<(u64, RenewalReceiver)>,
+    number: u64,
+    /// The responses of the state machine.
+    renewed: RenewalReceiver,
 }
 
 type RenewalReceiver = watch::Receiver<Result<u64, Refused>>;
@@ -108,18 +104,15 @@ impl HttpWorkers {
     /// Checks a worker and adds it to the table, in place of an earlier stay. Returns its secret id, and the
     /// registration as its first sign of life.
     fn insert(self: &Arc<Self>, new: RegistrationRequest) -> Result<(String, SignOfLife), Diagnostic> {
-        let RegistrationRequest { mut offer, gpu_ids, defaults, mut program, gets_session, moved, token, revocation } =
-            new;
+        let RegistrationRequest { mut offer, gpu_ids, defaults, mut program, moved, token, revocation } = new;
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
         let address =
             Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
 
         let mut table = self.table.lock();
-        self.check(&table, &offer, gets_session)?;
-        // A delayed request must not replace a later stay, and no request may replace a share, which has no address.
-        let is_superseded =
-            table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves));
-        if is_superseded {
+        self.check(&table, &offer)?;
+        // A delayed request must not replace a later stay.
+        if table.workers.get(&id).is_some_and(|known| known.address().moves >= address.moves) {
             return Err(Diagnostic::new(
                 Code::Busy,
                 "the worker has already resumed at this node with this or a higher `moves`",
@@ -133,52 +126,43 @@ impl HttpWorkers {
         // `intake` holds the facts that determine how many slots the worker offers. A worker that is *away* gets no
         // attempts until its next poll. A worker with defaults begins in that state, because no attempt may be granted
         // before its first poll has declared the defaults.
-        let is_away = gets_session && !defaults.is_empty();
+        let is_away = !defaults.is_empty();
         let intake = PollFacts::new(offer.slots, is_away);
         offer.slots = intake.offered_slots();
-        let stay = gets_session.then(|| WorkerStay {
+        let stay = WorkerStay {
             address,
             brought: brought.unwrap_or_default(),
             prefetches: false,
             undeclared: defaults,
             signs_of_life: 0,
             renewed: watch::Sender::new(Ok(0)),
-        });
-        let renewals = stay.as_ref().map(|stay| stay.renewed.subscribe());
+        };
+        let renewals = stay.renewed.subscribe();
         let worker = HttpWorkerRecord {
             kinds: offer.kinds.clone(),
             intake,
             ttl: program.ttl,
-            seen: Instant::now(),
             token,
             polls: 0,
             recent_exchanges: RecentExchanges::default(),
-            // `news` wakes the worker's requests that wait for attempts. All shares use the same notification.
-            news: if gets_session { Arc::default() } else { Arc::clone(&self.news) },
+            news: Arc::default(),
             has_heartbeats: moved.is_some(),
             stay,
         };
 
         // Add it to the table and the state machine, and end its earlier stay.
-        let changed_address = worker.address();
         let replaced = table.workers.insert(id.clone(), worker);
-        if gets_session {
-            // `secrets` finds a worker's secret id from its public id.
-            table.secrets.insert(address.worker, id.clone());
-            if offer.label.is_empty() {
-                offer.label = api::types::short(address.worker);
-            }
-            let registration = Box::new(worker::WorkerRegistration { program, offer, gpu_ids, moved });
-            // The state machine must learn of the new stay before the handlers of an earlier stay end below. Their ends
-            // would otherwise count as failures.
-            self.tell(Input::Outside(address, OutsideInput::Register(registration)));
+        table.secrets.insert(address.worker, id.clone());
+        if offer.label.is_empty() {
+            offer.label = api::types::short(address.worker);
         }
-        // Hand back the attempts that no worker has or may fetch any more. For a share, `update` also adds the new
-        // slots to the node's offer.
+        let registration = Box::new(worker::WorkerRegistration { program, offer, gpu_ids, moved });
+        // The state machine must learn of the new stay before the handlers of an earlier stay end below. Their ends
+        // would otherwise count as failures.
+        self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         if let Some(replaced) = replaced {
             self.hand_back_unserved(&mut table, replaced.address());
         }
-        self.update(&mut table, changed_address);
 
         // Begin its lease, and start its watch. `vital` stops the node if that async task panics.
         let sign = self.record_sign_of_life(&mut table, &id, token)?;
@@ -190,13 +174,13 @@ impl HttpWorkers {
     /// Returns the defaults of a worker, if the cluster has not recorded them.
     pub(crate) fn undeclared(&self, id: &str) -> Option<(Address, KindDefaults)> {
         let table = self.table.lock();
-        let stay = table.workers.get(id)?.stay.as_ref()?;
+        let stay = &table.workers.get(id)?.stay;
         (!stay.undeclared.is_empty()).then(|| (stay.address, stay.undeclared.clone()))
     }
 
     /// Notes that the cluster has recorded the defaults of this stay of a worker.
     pub(crate) fn note_declared(&self, id: &str, address: Address) {
-        if let Some(HttpWorkerRecord { stay: Some(stay), .. }) = self.table.lock().workers.get_mut(id)
+        if let Some(HttpWorkerRecord { stay, .. }) = self.table.lock().workers.get_mut(id)
             && stay.address == address
         {
             stay.undeclared.clear();
@@ -223,8 +207,7 @@ impl HttpWorkers {
             news.as_mut().enable();
             let is_missing = {
                 let HttpWorkerTable { workers, attempts, .. } = &*self.table.lock();
-                let mut brought =
-                    workers.get(id).and_then(|it| it.stay.as_ref()).into_iter().flat_map(|it| &it.brought);
+                let mut brought = workers.get(id).into_iter().flat_map(|it| &it.stay.brought);
                 brought.any(|(fence, _)| attempts.get(*fence).is_none())
             };
             if !is_missing {
@@ -237,7 +220,7 @@ impl HttpWorkers {
     /// Handles an event of the state machine. `Ended` and `Silent` remove the worker from the table.
     pub(crate) fn hear(&self, address: Address, event: ExternalWorkerEvent) {
         let mut table = self.table.lock();
-        let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = table.at(address) else { return };
+        let Some((id, HttpWorkerRecord { stay, .. })) = table.at(address) else { return };
         // The events that leave the worker registered return early. All others reach the removal below.
         match event {
             ExternalWorkerEvent::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
@@ -259,15 +242,15 @@ impl HttpWorkers {
     /// Hands back prefetched attempts that have waited too long for a slot: those that the worker has not fetched, and
     /// whose fencing tokens are at most `through`.
     fn recall(&self, table: &mut HttpWorkerTable, id: &str, through: Fence) {
-        if let Some(HttpWorkerRecord { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
+        if let Some(HttpWorkerRecord { stay, intake, .. }) = table.workers.get_mut(id) {
             intake.recall(through);
             let owner = stay.address;
-            self.hand_back_unserved(table, Some(owner));
+            self.hand_back_unserved(table, owner);
         }
     }
 
-    /// Notes a request of a worker, and passes it on to the state machine unless the worker is a share. Fails if the
-    /// worker is unknown, or has registered with another token.
+    /// Passes a request of a worker on to the state machine. Fails if the worker is unknown, or has registered with
+    /// another token.
     fn record_sign_of_life(
         &self,
         table: &mut HttpWorkerTable,
@@ -275,18 +258,15 @@ impl HttpWorkers {
         token: Option<TokenHash>,
     ) -> Result<SignOfLife, Diagnostic> {
         let worker = table.workers.get_mut(id).filter(|worker| worker.token == token).ok_or_else(|| unknown(id))?;
-        worker.seen = Instant::now();
-        let awaited = worker.stay.as_mut().map(|stay| {
-            stay.signs_of_life += 1;
-            let renewed = stay.renewed.subscribe();
-            self.tell(Input::Outside(stay.address, OutsideInput::Heard(stay.signs_of_life)));
-            (stay.signs_of_life, renewed)
-        });
-        Ok(SignOfLife { ttl: worker.ttl, awaited })
+        let stay = &mut worker.stay;
+        stay.signs_of_life += 1;
+        let renewed = stay.renewed.subscribe();
+        self.tell(Input::Outside(stay.address, OutsideInput::Heard(stay.signs_of_life)));
+        Ok(SignOfLife { ttl: worker.ttl, number: stay.signs_of_life, renewed })
     }
 
     /// Refuses a worker that is invalid, or for which this node has no capacity.
-    fn check(&self, table: &HttpWorkerTable, offer: &WorkerOffer, gets_session: bool) -> Result<(), Diagnostic> {
+    fn check(&self, table: &HttpWorkerTable, offer: &WorkerOffer) -> Result<(), Diagnostic> {
         let WorkerOffer { slots, kinds, labels, resources, .. } = offer;
         let invalid = |why: String| Err(Diagnostic::new(Code::Invalid, why));
         let over_quota = |why: String| Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
@@ -295,9 +275,8 @@ impl HttpWorkers {
         if kinds.is_empty() || *slots == 0 || *slots > SLOTS_MAX {
             return invalid(format!("a worker has at least one kind of task and 1 to {SLOTS_MAX} slots"));
         }
-        let kind_max = if gets_session { MAX_KIND } else { SHARED_KIND_MAX };
-        if let Some(kind) = kinds.iter().find(|kind| kind.is_empty() || kind.len() > kind_max) {
-            return invalid(format!("the kind `{}` must have 1 to {kind_max} bytes", kind.escape_debug()));
+        if let Some(kind) = kinds.iter().find(|kind| kind.is_empty() || kind.len() > MAX_KIND) {
+            return invalid(format!("the kind `{}` must have 1 to {MAX_KIND} bytes", kind.escape_debug()));
         }
         if let Some(kind) = kinds.intersection(&self.own_kinds).next() {
             return invalid(format!("this node runs the kind `{kind}` itself"));
@@ -315,15 +294,6 @@ impl HttpWorkers {
         }
 
         // This node must have capacity for it.
-        if !gets_session {
-            let all_kinds = table.workers.values().flat_map(|worker| &worker.kinds).chain(kinds);
-            if all_kinds.collect_tree::<BTreeSet<_>>().len() > self.kinds_max {
-                return over_quota(format!(
-                    "in cluster version 3, a node has HTTP workers for {} kinds",
-                    self.kinds_max
-                ));
-            }
-        }
         let registered_slots: u32 =
             table.workers.values().filter(|worker| !worker.intake.is_closed).map(|worker| worker.intake.slots).sum();
         if table.workers.len() >= WORKERS_MAX || registered_slots + slots > ALL_SLOTS_MAX {
@@ -334,26 +304,12 @@ impl HttpWorkers {
         Ok(())
     }
 
-    /// Watches a worker until its registration ends, and drains it if its token is revoked. A share has no session that
-    /// could expire, so this also removes a share that was silent for too long.
-    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, renewals: Option<RenewalReceiver>) {
+    /// Watches a worker until its registration ends, and drains it if its token is revoked.
+    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, mut renewals: RenewalReceiver) {
         // This future never resolves, so that the watch continues after the revocation.
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
-        let time_left =
-            || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
-        let ended = async {
-            // With a session, the wait ends at a refusal, or when the stay is removed and its sender is dropped.
-            if let Some(mut renewals) = renewals {
-                return drop(renewals.wait_for(Result::is_err).await);
-            }
-            while let Some(left) = time_left() {
-                if left.is_zero() {
-                    tracing::info!("an external worker stopped responding and was removed");
-                    return self.remove(&id);
-                }
-                tokio::time::sleep(left).await;
-            }
-        };
+        // The wait ends at a refusal, or when the stay is removed and its sender is dropped.
+        let ended = renewals.wait_for(Result::is_err).map(drop);
         tokio::select! {
             () = revoked => {}
             () = ended => {}
@@ -364,7 +320,7 @@ impl HttpWorkers {
 impl SignOfLife {
     /// Returns the time to live of the worker, as soon as the response may renew its lease.
     async fn await_renewal(self, id: &str) -> Result<Duration, Diagnostic> {
-        let Some((number, mut renewed)) = self.awaited else { return Ok(self.ttl) };
+        let Self { ttl, number, mut renewed } = self;
         // Waits until this sign of life or a later one has renewed the lease, or until the worker is refused.
         let is_decided = |renewal: &Result<u64, Refused>| match renewal {
             Ok(last) => *last >= number,
@@ -373,7 +329,7 @@ impl SignOfLife {
         let answer = renewed.wait_for(is_decided).await;
         // The outer error means that the stay was removed, and the inner one is the cluster's refusal.
         match answer.as_deref() {
-            Ok(Ok(_)) => Ok(self.ttl),
+            Ok(Ok(_)) => Ok(ttl),
             Ok(Err(Refused::SessionExpired)) | Err(_) => Err(unknown(id)),
             Ok(Err(Refused::Busy)) => Err(Diagnostic::new(
                 Code::Busy,
@@ -403,33 +359,12 @@ pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
     NodeId(hash.first_chunk().map_or(1, |first| u64::from_be_bytes(*first).max(1)))
 }
 
-/// Returns the slots of the workers that are shares. Workers that have a task type in common are merged into one share.
-pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a HttpWorkerRecord>) -> Vec<Share> {
-    let mut shares: Vec<Share> = Vec::new();
-    for worker in workers.filter(|worker| worker.intake.slots > 0 && worker.stay.is_none()) {
-        let mut share = Share { kinds: worker.kinds.clone(), slots: worker.intake.slots };
-        let (overlapping, others): (Vec<Share>, Vec<Share>) =
-            shares.into_iter().partition(|other| !other.kinds.is_disjoint(&share.kinds));
-        for other in overlapping {
-            share.kinds.extend(other.kinds);
-            share.slots += other.slots;
-        }
-        shares = others;
-        shares.push(share);
-    }
-    shares.order_by(|left, right| left.kinds.cmp(&right.kinds));
-    shares
-}
-
 /// Maximum number of HTTP workers of a node.
 const WORKERS_MAX: usize = 1024;
 
 /// Maximum number of slots of one worker, and of all HTTP workers of a node together.
 pub(super) const SLOTS_MAX: u32 = 4096;
 const ALL_SLOTS_MAX: u32 = 16_384;
-
-/// Maximum length of a kind of a share, in bytes. The name of its label must fit into the offer, too.
-const SHARED_KIND_MAX: usize = 128;
 
 /// The shortest and the longest time for which a worker may be silent.
 const TTL_MIN: Duration = Duration::from_millis(500);

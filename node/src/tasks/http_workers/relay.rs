@@ -19,9 +19,7 @@
 //! * **The program moves here from another node** while it runs an attempt. That attempt is *brought*, and needs no
 //!   fetching.
 //!
-//! An external worker normally has its own session, and is the `owner` of the attempts that are granted to it. In
-//! cluster version 3 it has none, and is called a *share* of this node: attempts are granted to the node, and any share
-//! may fetch them.
+//! An external worker has its own session, and is the `owner` of the attempts that are granted to it.
 //!
 //! # Invariants
 //!
@@ -59,7 +57,7 @@ pub(crate) struct RelayedAttempt {
     pub(crate) timeout: Duration,
     /// The attempt before this one, unless it was suspended.
     pub(crate) previous: Option<LostAttempt>,
-    /// True if the task has paused before, if that is known.
+    /// True if the task has paused before. `None` for a first attempt and for a brought one.
     pub(crate) was_paused: Option<bool>,
     /// The last checkpoint of an earlier attempt.
     pub(crate) checkpoint: Option<Bytes>,
@@ -85,8 +83,8 @@ pub(crate) struct RelayTiming {
 /// The handler of one attempt.
 struct Relay {
     workers: Arc<HttpWorkers>,
-    /// The worker to which the attempt is granted. `None` if any share may fetch it.
-    owner: Option<Address>,
+    /// The worker to which the attempt is granted.
+    owner: Address,
     timing: Arc<RelayTiming>,
     kind: String,
     delivery: Delivery,
@@ -100,12 +98,8 @@ struct RemoveRelayOnDrop<'a> {
 }
 
 impl HttpWorkers {
-    /// Returns the handler of an attempt that is granted to the worker `owner`. With `None`, any share may fetch it.
-    pub(crate) fn handler(
-        self: &Arc<Self>,
-        grant: &Grant,
-        owner: Option<Address>,
-    ) -> (Arc<dyn RawHandler>, Arc<RelayTiming>) {
+    /// Returns the handler of an attempt that is granted to the worker `owner`.
+    pub(crate) fn handler(self: &Arc<Self>, grant: &Grant, owner: Address) -> (Arc<dyn RawHandler>, Arc<RelayTiming>) {
         let (kind, delivery, timeout, timing) = (grant.kind.clone(), grant.delivery, grant.timeout, Arc::default());
         (
             Arc::new(Relay { workers: Arc::clone(self), owner, timing: Arc::clone(&timing), kind, delivery, timeout }),
@@ -117,14 +111,13 @@ impl HttpWorkers {
     pub(crate) fn is_brought(&self, owner: Address, fence: Fence) -> bool {
         let table = self.table.lock();
         // A worker's `stay` describes its connection to this node. It has how long each brought attempt had run.
-        let stay = table.at(owner).and_then(|(_, worker)| worker.stay.as_ref());
-        stay.is_some_and(|stay| stay.brought.contains_key(&fence))
+        table.at(owner).is_some_and(|(_, worker)| worker.stay.brought.contains_key(&fence))
     }
 
     /// Notes that the program has an attempt, which has already run for the time `ran` at other nodes. If the attempt
     /// has a time limit, this also tells the worker's state machine that it has begun.
     pub(super) fn begin(&self, relayed: &Relayed, ran: Duration) {
-        if relayed.timing.began.set(ran).is_ok() && relayed.owner.is_some() && !relayed.attempt.timeout.is_zero() {
+        if relayed.timing.began.set(ran).is_ok() && !relayed.attempt.timeout.is_zero() {
             self.tell(Input::Began { fence: relayed.attempt.cx.fence(), ran });
         }
     }
@@ -133,9 +126,9 @@ impl HttpWorkers {
     fn add(&self, mut relayed: Relayed) -> RemoveRelayOnDrop<'_> {
         let fence = relayed.attempt.cx.fence();
         let mut table = self.table.lock();
-        let owner = relayed.owner.and_then(|owner| table.at(owner));
-        if let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = owner
-            && let Some(&ran) = stay.brought.get(&fence)
+        let owner = table.at(relayed.owner);
+        if let Some((id, worker)) = owner
+            && let Some(&ran) = worker.stay.brought.get(&fence)
         {
             // The program has brought this attempt, so it already runs it and need not fetch it. Record the
             // worker as its holder, and tell the attempt's state machine that the program has it (`Named`).
@@ -144,8 +137,8 @@ impl HttpWorkers {
             self.begin(&relayed, ran);
         }
 
-        // `news` wakes the waiting polls: the polls of the owner, or else of all shares.
-        let news = Arc::clone(owner.map_or(&self.news, |(_, worker)| &worker.news));
+        // `news` wakes the waiting polls of the owner.
+        let news = owner.map(|(_, worker)| Arc::clone(&worker.news));
         let (is_served, owner) = (table.serves(&relayed), relayed.owner);
         table.attempts.insert(fence, relayed);
         if !is_served {
@@ -153,7 +146,9 @@ impl HttpWorkers {
             self.hand_back_unserved(&mut table, owner);
         }
         drop(table);
-        news.notify_waiters();
+        if let Some(news) = news {
+            news.notify_waiters();
+        }
         RemoveRelayOnDrop { workers: self, fence }
     }
 
@@ -182,11 +177,11 @@ impl RawHandler for Relay {
             // After a stop, the program needs time to end the attempt. So ask for the longer grace period that commands
             // get, too.
             cx.need_time();
-            let is_brought = self.owner.is_some_and(|owner| self.workers.is_brought(owner, cx.fence()));
+            let is_brought = self.workers.is_brought(self.owner, cx.fence());
             // The program needs the facts about earlier attempts only to start this one. A brought attempt already
             // runs.
             let (previous, checkpoint) = if is_brought { (None, None) } else { past_of(cx).await };
-            let was_paused = if is_brought { None } else { sdk::compat::attempts::was_paused(cx).await };
+            let was_paused = (!is_brought && cx.attempt().number > 1).then(|| cx.was_paused());
             let (reply, result) = oneshot::channel();
             let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
             let attempt = RelayedAttempt {
@@ -224,12 +219,11 @@ impl RawHandler for Relay {
 }
 
 impl Relay {
-    /// Watches the attempt of a worker with a session: an attempt that is not fetched in time may be handed back.
+    /// Watches the attempt, which may be handed back if it is not fetched in time.
     /// After a stop, this sets `is_told` once the program is certain to know of the stop. Returns only if the attempt
     /// is stopped before the program has fetched it.
     async fn watch_fetch_and_stop(&self, cx: &TaskCx) {
-        let Some(owner) = self.owner else { return std::future::pending().await };
-
+        let owner = self.owner;
         // Wait until the program has fetched the attempt, and then until the attempt is stopped.
         while !self.timing.began.initialized() && !cx.is_cancelled() {
             tokio::select! {

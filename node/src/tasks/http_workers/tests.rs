@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::state::{Delivery, Program};
-use protocol::worker::{Allocation, ExternalWorkerEvent, RunOrder, Share};
+use protocol::worker::{Allocation, ExternalWorkerEvent, RunOrder};
 use protocol::{Attempt, Epoch, SessionId, TaskId};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::TaskCx;
@@ -30,14 +30,9 @@ impl HttpWorkers {
 
     /// Returns the handler of an attempt for the first worker of its kind.
     pub(crate) fn handler_by_kind(self: &Arc<Self>, grant: &Grant) -> Arc<dyn RawHandler> {
-        let owner = self
-            .table
-            .lock()
-            .workers
-            .values()
-            .find(|it| it.kinds.contains(&grant.kind))
-            .and_then(HttpWorkerRecord::address);
-        self.handler(grant, owner).0
+        let table = self.table.lock();
+        let owner = table.workers.values().find(|it| it.kinds.contains(&grant.kind)).map(HttpWorkerRecord::address);
+        self.handler(grant, owner.expect("a worker has registered")).0
     }
 }
 
@@ -58,32 +53,31 @@ impl Fixture {
         Self { workers, told, revoked: CancellationToken::new(), allocation: Allocation::default() }
     }
 
-    fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
-        let new = self.share(kinds, slots, ttl);
-        self.workers.register(new).now_or_never().expect("a share waits for nothing").map(|(id, _)| id)
+    /// Registers a worker, and begins its lease.
+    fn register(&self, kinds: &[&str], slots: u32) -> Result<String, Diagnostic> {
+        let mut registered = pin!(self.workers.register(self.request(kinds, slots)));
+        let result = registered.as_mut().now_or_never().unwrap_or_else(|| {
+            self.workers.hear(self.address(), ExternalWorkerEvent::Renewed(u64::MAX));
+            registered.now_or_never().expect("the lease has begun")
+        });
+        result.map(|(id, _)| id)
     }
 
-    /// Registers a worker with one slot.
-    async fn register_with_session(&self) -> (String, Address) {
-        let new = RegistrationRequest { gets_session: true, ..self.share(&["resize"], 1, LONG) };
-        let mut registered = pin!(self.workers.register(new));
-        assert!(registered.as_mut().now_or_never().is_none());
-        let address = self.workers.table.lock().workers.values().find_map(HttpWorkerRecord::address).unwrap();
-        self.workers.hear(address, ExternalWorkerEvent::Renewed(u64::MAX));
-        (registered.await.unwrap().0, address)
+    /// Returns the address of the only worker.
+    fn address(&self) -> Address {
+        self.workers.table.lock().workers.values().next().expect("a worker has registered").address()
     }
 
-    fn share(&self, kinds: &[&str], slots: u32, ttl: Duration) -> RegistrationRequest {
+    fn request(&self, kinds: &[&str], slots: u32) -> RegistrationRequest {
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
         let revocation = self.revoked.clone().cancelled_owned().boxed();
         let (offer, program) =
-            (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl, ..Program::default() });
+            (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl: LONG, ..Program::default() });
         RegistrationRequest {
             offer,
             gpu_ids: Vec::new(),
             defaults: Default::default(),
             program,
-            gets_session: false,
             moved: None,
             token: None,
             revocation,
@@ -140,7 +134,7 @@ async fn allow() -> Result<(), Diagnostic> {
 #[tokio::test]
 async fn a_waiting_worker_whose_token_is_revoked_takes_nothing() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let refuse = || async { Err(Diagnostic::new(Code::Unauthorized, "the token was revoked")) };
     let attempt = fixture.start(1, CancellationToken::new());
     let refused = fixture.workers.fetch(&id, Poll { max: 1, ..Poll::default() }, LONG, refuse).await;
@@ -153,9 +147,7 @@ async fn a_waiting_worker_whose_token_is_revoked_takes_nothing() {
 #[tokio::test]
 async fn a_worker_fetches_an_attempt_and_its_result_counts_once() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 2, LONG).unwrap();
-    let share = Share { kinds: ["resize".to_owned()].into(), slots: 2 };
-    assert_eq!(*fixture.told.lock(), [Input::Shares(vec![share])]);
+    let id = fixture.register(&["resize"], 2).unwrap();
     let attempt = fixture.start(1, CancellationToken::new());
     assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
     assert!(!fixture.workers.finish("another", Fence(1), Ok(Bytes::new())));
@@ -168,7 +160,7 @@ async fn a_worker_fetches_an_attempt_and_its_result_counts_once() {
 async fn an_attempt_that_the_next_poll_does_not_name_is_handed_back_and_not_out() {
     for (first, second) in [(None, None), (Some("a"), Some("b")), (Some("a"), None)] {
         let fixture = Fixture::new();
-        let id = fixture.register(&["resize"], 2, LONG).unwrap();
+        let id = fixture.register(&["resize"], 2).unwrap();
         let attempt = fixture.start(1, CancellationToken::new());
         assert_eq!(fixture.poll(&id, Some(&[]), first, LONG).await, [Fence(1)]);
         assert_eq!(fixture.poll(&id, Some(&[]), second, Duration::ZERO).await, []);
@@ -180,7 +172,7 @@ async fn an_attempt_that_the_next_poll_does_not_name_is_handed_back_and_not_out(
 #[tokio::test]
 async fn a_repeated_poll_gets_its_attempt_again_until_that_has_begun() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let attempt = fixture.start(1, CancellationToken::new());
     for _ in 0..2 {
         assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), LONG).await, [Fence(1)]);
@@ -194,7 +186,7 @@ async fn a_repeated_poll_gets_its_attempt_again_until_that_has_begun() {
 #[tokio::test]
 async fn a_poll_that_only_names_parents_lends_at_once_and_leaves_the_open_poll_valid() {
     let fixture = Fixture::new();
-    let (id, _) = fixture.register_with_session().await;
+    let id = fixture.register(&["resize"], 1).unwrap();
     let _parent = fixture.start(1, CancellationToken::new());
     let held = fixture.fetch(&id, &[]).await;
     let mut open = pin!(fixture.poll(&id, Some(&held), Some("a"), LONG));
@@ -210,7 +202,7 @@ async fn a_poll_that_only_names_parents_lends_at_once_and_leaves_the_open_poll_v
 #[tokio::test]
 async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 2, LONG).unwrap();
+    let id = fixture.register(&["resize"], 2).unwrap();
     let mut old = pin!(fixture.fetch(&id, &[]));
     assert!(old.as_mut().now_or_never().is_none());
     let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
@@ -225,7 +217,7 @@ async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
 #[tokio::test]
 async fn a_poll_without_a_key_gets_and_ends_nothing_while_it_names_a_reported_attempt() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 2, LONG).unwrap();
+    let id = fixture.register(&["resize"], 2).unwrap();
     let _first = fixture.start(1, CancellationToken::new());
     let held = fixture.fetch(&id, &[]).await;
     assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
@@ -240,7 +232,7 @@ async fn a_poll_without_a_key_gets_and_ends_nothing_while_it_names_a_reported_at
 #[tokio::test]
 async fn a_worker_gets_no_more_than_its_slots() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
     let first = fixture.fetch(&id, &[]).await;
     assert_eq!(first.len(), 1);
@@ -254,9 +246,10 @@ async fn a_worker_gets_no_more_than_its_slots() {
 #[tokio::test]
 async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refused() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, Duration::ZERO).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
     let fetched = fixture.fetch(&id, &[]).await[0];
+    fixture.workers.hear(fixture.address(), ExternalWorkerEvent::Silent);
     for attempt in attempts {
         assert!(attempt.await.unwrap().is_err());
     }
@@ -267,7 +260,6 @@ async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refus
             Input::Lost { fence, may_have_started: fence == fetched }
         })
     );
-    assert_eq!(fixture.told.lock().last(), Some(&Input::Shares(Vec::new())));
     assert!(!fixture.workers.finish(&id, fetched, Ok(Bytes::new())));
     assert_eq!(fixture.workers.touch(&id, None).unwrap_err().code, Code::NotFound);
 }
@@ -275,7 +267,7 @@ async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refus
 #[tokio::test]
 async fn a_task_that_lost_many_workers_fails() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let attempt = fixture.start_again(1, 10, CancellationToken::new());
     fixture.fetch(&id, &[]).await;
     fixture.workers.remove(&id);
@@ -286,7 +278,7 @@ async fn a_task_that_lost_many_workers_fails() {
 #[tokio::test]
 async fn attempts_that_never_began_use_up_no_free_losses() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     fixture.start_again(1, 10, CancellationToken::new());
     let poll = Poll { max: 1, ..Poll::default() };
     let mut attempt = fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().remove(0);
@@ -306,7 +298,7 @@ async fn attempts_that_never_began_use_up_no_free_losses() {
 #[tokio::test]
 async fn a_worker_learns_that_an_attempt_must_stop() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let cancel = CancellationToken::new();
     let attempt = fixture.start(1, cancel.clone());
     let held = fixture.fetch(&id, &[]).await;
@@ -321,7 +313,7 @@ async fn a_worker_learns_that_an_attempt_must_stop() {
 #[tokio::test]
 async fn only_the_first_order_to_stop_prolongs_the_wait_for_it() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let cancel = CancellationToken::new();
     let attempt = fixture.start(1, cancel.clone());
     let held = fixture.fetch(&id, &[]).await;
@@ -337,7 +329,7 @@ async fn only_the_first_order_to_stop_prolongs_the_wait_for_it() {
 #[tokio::test]
 async fn a_worker_that_drains_keeps_what_it_has_and_the_rest_is_handed_back() {
     let fixture = Fixture::new();
-    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let id = fixture.register(&["resize"], 1).unwrap();
     let first = fixture.start(1, CancellationToken::new());
     assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
     fixture.workers.drain(&id);
@@ -350,7 +342,7 @@ async fn a_worker_that_drains_keeps_what_it_has_and_the_rest_is_handed_back() {
 #[tokio::test]
 async fn a_recall_hands_back_only_the_attempts_that_were_not_fetched() {
     let fixture = Fixture::new();
-    let (id, address) = fixture.register_with_session().await;
+    let (id, address) = (fixture.register(&["resize"], 1).unwrap(), fixture.address());
     let start = |fence| fixture.start(fence, CancellationToken::new());
     let fetch = async |held| {
         let poll = Poll { held: Some(held), max: 1, prefetch: true, ..Poll::default() };
@@ -368,16 +360,13 @@ async fn a_recall_hands_back_only_the_attempts_that_were_not_fetched() {
 }
 
 #[tokio::test]
-async fn what_the_node_runs_itself_or_has_no_room_for_is_refused() {
+async fn an_invalid_offer_and_a_kind_of_the_node_itself_are_refused() {
     let fixture = Fixture::new();
-    let refusal = |kinds: &[&str], slots| fixture.register(kinds, slots, LONG).unwrap_err();
+    let refusal = |kinds: &[&str], slots| fixture.register(kinds, slots).unwrap_err();
     assert!(refusal(&["exec"], 1).message.contains("runs the kind `exec` itself"));
     for (kinds, slots) in [(&[][..], 1), (&["a"][..], 0), (&["a"][..], SLOTS_MAX + 1), (&[""][..], 1)] {
         assert_eq!(refusal(kinds, slots).code, Code::Invalid, "{kinds:?} {slots}");
     }
-    let many: Vec<String> = (0..=SHARED_KINDS_MAX).map(|kind| kind.to_string()).collect();
-    let many: Vec<&str> = many.iter().map(String::as_str).collect();
-    assert_eq!(refusal(&many, 1).code, Code::Quota);
 }
 
 #[tokio::test]
@@ -385,25 +374,13 @@ async fn a_registration_that_stalls_beyond_its_ttl_can_be_retried() {
     let expired = ExternalWorkerEvent::Ended(Some(protocol::state::Refused::SessionExpired));
     for event in [ExternalWorkerEvent::Silent, ExternalWorkerEvent::Ended(None), expired] {
         let fixture = Fixture::new();
-        let new = RegistrationRequest { gets_session: true, ..fixture.share(&["resize"], 1, LONG) };
+        let new = fixture.request(&["resize"], 1);
         let mut registered = pin!(fixture.workers.register(new));
         assert!(registered.as_mut().now_or_never().is_none());
-        let address = fixture.workers.table.lock().workers.values().find_map(HttpWorkerRecord::address).unwrap();
-        fixture.workers.hear(address, event);
+        fixture.workers.hear(fixture.address(), event);
         let error = registered.await.unwrap_err();
         assert_eq!((error.status(), error.is_retryable()), (503, true), "{error:?}");
     }
-}
-
-#[tokio::test]
-async fn workers_with_a_kind_in_common_share_their_slots() {
-    let fixture = Fixture::new();
-    for (kinds, slots) in [(&["a", "b"][..], 1), (&["c"][..], 2), (&["b"][..], 4)] {
-        fixture.register(kinds, slots, LONG).unwrap();
-    }
-    let share = |kinds: &[&str], slots| Share { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), slots };
-    let last = fixture.told.lock().last().cloned();
-    assert_eq!(last, Some(Input::Shares(vec![share(&["a", "b"], 5), share(&["c"], 2)])));
 }
 
 #[test]
@@ -416,7 +393,7 @@ fn a_secret_leads_to_its_worker_only_with_the_same_token() {
 async fn a_stopped_attempt_with_resources_ends_when_a_poll_leaves_it_out() {
     let mut fixture = Fixture::new();
     fixture.allocation.resources.gpus = 1;
-    let (id, _) = fixture.register_with_session().await;
+    let id = fixture.register(&["resize"], 1).unwrap();
     let cancel = CancellationToken::new();
     let attempt = fixture.start(1, cancel.clone());
     assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);

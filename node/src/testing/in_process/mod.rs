@@ -130,13 +130,9 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Waits until the cluster has reached the newest cluster version, hosts its actors, and has its archive. The test
-    /// must not begin earlier, because the version cannot rise while a node is stopped.
+    /// Waits until the cluster hosts its actors, and has its archive.
     async fn ready(&self) {
         for member in &self.members {
-            while member.client.await_newest_version().await.is_err() {
-                tokio::time::sleep(POLL).await;
-            }
             member.hosts_joined().await;
         }
         while !self.members[0].client.read(Query::Archive).await.is_ok_and(is_archive_on) {

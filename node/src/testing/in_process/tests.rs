@@ -50,7 +50,6 @@ impl TaskHandler for Quick {
 async fn a_kind_without_a_handler_is_found_once() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).start().await.unwrap();
     let (client, missing) = (cluster.client(0), MissingKinds::new(&cluster.common.handlers));
-    client.await_newest_version().await.unwrap();
     client.submit::<Quick>(()).needs("zone", "none").await.unwrap();
     client.submit_raw("fax", "").await.unwrap();
     let found: Vec<String> = missing.find_new(&client).await.into_iter().map(|view| view.kind).collect();
@@ -70,9 +69,6 @@ async fn the_longest_duration_means_for_ever_or_is_refused() {
     }
     client.lock("a").wait(endless).await.unwrap().release().await.unwrap();
 
-    while client.has_reached(protocol::version::Version::V3).await != Ok(true) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
     quick().start_in(endless).await.unwrap();
     let task = quick().retries(u32::MAX).deadline_in(endless).await.unwrap();
     assert!(matches!(task.wait(endless).await.unwrap().state, TaskState::Done { .. }));
@@ -328,7 +324,6 @@ impl TaskHandler for Parent {
 async fn a_handler_that_waits_for_its_own_key_is_a_deadlock() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).register(Parent).start().await.unwrap();
     let client = cluster.client(0);
-    client.await_newest_version().await.unwrap();
     let parent = client.submit::<Parent>(()).one_per("key").await.unwrap();
     let found = tokio::time::timeout(Duration::from_secs(120), async {
         loop {
@@ -362,9 +357,6 @@ async fn a_handler_survives_an_outage_and_its_checkpoint_waits_for_the_master() 
     let (meeting, minute) = (Arc::new(tokio::sync::Barrier::new(2)), Duration::from_secs(60));
     let cluster = TestCluster::builder().register(Survivor(meeting.clone())).start().await.unwrap();
     let client = cluster.client(0);
-    while client.has_reached(protocol::version::Version::V8).await != Ok(true) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
     let task = client.submit::<Survivor>(()).survive_outage(minute).await.unwrap();
     meeting.wait().await;
     cluster.partition([&[0], &[1], &[2]]);

@@ -141,8 +141,6 @@ impl ProcessBuilder {
         };
         let processes = Processes::start(settings, self.timeout).await;
         let processes = processes.inspect_err(|_| super::print_logs(&directory)).map_err(failed)?;
-        // A program with an older release of Tenure does not reach the newest cluster version, and works without it.
-        processes.upgraded(UPGRADE_TIMEOUT).await;
         let Self { profile, secret_file, timeout, fails_on_panic, .. } = self;
         let client = super::connect(&processes.links(), profile, secret_file.as_deref()).await?;
         let rules = Rules { profile, timeout, fails_on_panic, restarts_nodes: false };
@@ -151,5 +149,3 @@ impl ProcessBuilder {
         Ok(ProcessCluster { testbed, timeline, client, secret_file })
     }
 }
-
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -30,12 +30,11 @@ pub struct PollTasks {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<u64>,
     /// The fencing tokens of the attempts in `waiting` that wait for other tasks. Their slots are given to child tasks,
-    /// not to more parents. Send this field only if the response to the registration had `knows_parents`.
+    /// not to more parents.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<u64>,
     /// True to let the node prefetch attempts beyond the worker's slots, starting with this poll, as long as the tasks
-    /// are short. The worker must then keep track of its free slots and set `max` accordingly. Send this field only if
-    /// the response to the registration had `knows_prefetch`.
+    /// are short. The worker must then keep track of its free slots and set `max` accordingly.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub prefetch: bool,
 }
@@ -96,7 +95,7 @@ pub struct PolledTask {
     /// True if the task is the undo task of a step, or the replay of such an undo task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undoes_step: bool,
-    /// The step that the task undoes, if it was submitted in cluster version 10 or later.
+    /// The step that the task undoes, if the cluster has recorded it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undoes: Option<crate::types::UndoneStep>,
     /// The prefix of the idempotency keys of the task's steps. The key of a step is `STEP_KEY/NAME`. In the name, first
@@ -129,8 +128,7 @@ pub struct PolledTask {
     /// The previous attempt, if there is one that may have started and was not suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousAttempt>,
-    /// True if the task has paused before, so that an operator may have replaced its input. Absent in a first attempt,
-    /// and until all nodes run release 0.10.0 or later.
+    /// True if the task has paused before, so that an operator may have replaced its input. Absent in a first attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub was_paused: Option<bool>,
     /// The span of the attempt (W3C Trace Context), if the task has a trace.

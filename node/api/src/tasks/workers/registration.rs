@@ -1,8 +1,7 @@
 //! The registration of a worker, and its move to another node.
 //!
-//! The fields `knows_…` of the response tell a worker which optional request fields this node accepts, because a node
-//! of an earlier release rejects a request with an unknown field. A worker *lends* a slot when it uses the slot of a
-//! waiting attempt for another attempt.
+//! The fields `knows_…` of the response are always true. Workers of release 0.11.0 use a feature only if they find
+//! its field. A worker *lends* a slot when it uses the slot of a waiting attempt for another attempt.
 
 use std::collections::BTreeMap;
 
@@ -95,22 +94,22 @@ pub struct RegisteredWorker {
     pub schema: Schema,
     /// The secret id of the worker, which it uses in its requests.
     pub worker: String,
-    /// The public id of the worker. If it is absent, the worker cannot move to another node or lend its slots.
+    /// The public id of the worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// True if the node accepts `parents` in polls.
+    /// Always true: the node accepts `parents` in polls.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_parents: bool,
-    /// True if the node accepts `prefetch` in polls.
+    /// Always true: the node accepts `prefetch` in polls.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_prefetch: bool,
-    /// True if the node accepts `stopping` in heartbeats.
+    /// Always true: the node accepts `stopping` in heartbeats.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_stopping: bool,
     /// The maximum time between two requests of the worker.
     pub ttl_ms: u64,
     /// The id of the node.
     pub node: String,
-    /// True if the node accepts `retry_after_ms` in failure reports.
+    /// Always true: the node accepts `retry_after_ms` in failure reports.
     pub knows_retries: bool,
 }

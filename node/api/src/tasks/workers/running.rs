@@ -15,8 +15,7 @@ pub struct WorkerHeartbeat {
     /// The fencing tokens of all attempts that the worker holds.
     pub held: Vec<u64>,
     /// The fencing tokens of the attempts in `held` that were told to stop but are still running. They count as
-    /// stopping for one more lease period, and are not repeated in `stop`. Send this field only if the response to the
-    /// registration had `knows_stopping`.
+    /// stopping for one more lease period, and are not repeated in `stop`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stopping: Vec<u64>,
     /// The maximum time for which the node delays its response while no attempt has to stop, up to half of the worker's

@@ -60,7 +60,7 @@ struct WatchPrinter<'a> {
 #[derive(Default)]
 struct WatchPosition {
     revision: u64,
-    /// The cluster that has issued the revision. Nodes before release 0.11.0 do not name it.
+    /// The cluster that has issued the revision.
     cluster_id: Option<String>,
     /// The last key and the revision of each page of a snapshot that has not ended yet. The final page covers all
     /// remaining keys.
@@ -128,8 +128,7 @@ impl WatchPrinter<'_> {
         for change in earlier.iter().filter(|change| !position.is_in_snapshot(change)) {
             self.show(&change.json, change, false);
         }
-        // Before cluster version 11, a response without changes may not move the position.
-        if answer.next >= end || answer.changes.is_empty() {
+        if answer.next >= end {
             self.end_snapshot(position);
         }
         later

@@ -3,8 +3,8 @@
 //! `tenure map` submits one task for each line. `EndedLine` extracts from the finished task all that is needed to print
 //! the line's output, to explain a failure, and to decide if the line must run again.
 
-use api::compat::failure_of_command;
 use api::diagnostic::Diagnostic;
+use api::migration::failure_of_command;
 use api::types::{self, ReleaseCause, TaskEvent, TaskEventKind, TaskState};
 use sdk::handler::exec;
 use serde::de::IgnoredAny;

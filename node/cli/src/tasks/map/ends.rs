@@ -16,8 +16,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::compat;
-
 /// A shared wait for many tasks. If it is dropped, it sends no more requests.
 pub(super) struct EndWatcher {
     waiters: mpsc::UnboundedSender<(String, EndSender)>,
@@ -94,11 +92,7 @@ async fn poll_tasks(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, 
 /// Asks which of these tasks have ended. The node responds shortly after one has.
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
     let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(LONG_POLL), ..TasksQuery::default() };
-    let response = match cluster.poll(task::ENDED.request((), &query), LONG_POLL).await {
-        // A node of an earlier release does not understand this query.
-        Err(error) if error.code == Code::Usage => compat::ended_one_by_one(&cluster, &tasks).await,
-        response => response,
-    };
+    let response = cluster.poll(task::ENDED.request((), &query), LONG_POLL).await;
     (tasks, response)
 }
 

@@ -78,7 +78,6 @@ use tokio_util::sync::CancellationToken;
 use waiter::ResultWaiter;
 use work::{LineSubmitter, OpenTasks};
 
-use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
@@ -187,7 +186,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         return input.dry_run();
     }
     // Add the parts of each command that depend on the template and on the cluster, such as its environment variables.
-    let input = input.complete(&settings, &frame.cluster()?).await?;
+    let input = input.complete(&settings)?;
 
     // With `--job`, the lines become a job of the cluster, and the rest of this function does not apply.
     if let Some(name) = &args.job {
@@ -209,15 +208,15 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let base_cluster = frame.cluster()?;
     // If this process is itself the command of a task, its worker learns that it waits for other tasks.
     let mut wait_guard = WaitGuard::begin();
-    // Find out which optional fields of a command the cluster's workers accept. Only here is an unreachable cluster an
-    // error. Later, the run waits for it.
-    let input = match KnownFields::of(&base_cluster).await {
-        Err(error) if error.code == Code::Unreachable => return Err(error),
-        // In a short result, a large stdout is cut to its last lines, because it is also stored as a file. JSON output
-        // prints only what is in the result, so it needs results of the full size.
-        Ok(known) if known.short_result && !frame.output.is_json() => input.with_short_results(),
-        _ => input,
-    };
+    // Only here is an unreachable cluster an error. Later, the run waits for it.
+    if let Err(error) = base_cluster.fetch(status::STATUS.at(())).await
+        && error.code == Code::Unreachable
+    {
+        return Err(error);
+    }
+    // In a short result, a large stdout is cut to its last lines, because it is also stored as a file. JSON output
+    // prints only what is in the result, so it needs results of the full size.
+    let input = if frame.output.is_json() { input } else { input.with_short_results() };
 
     // Set up the clients, the printer and the submitter.
     let output = frame.output.clone();

@@ -4,8 +4,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use api::compat;
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::{Code, Diagnostic, ErrorReason};
 
 use crate::shell::output::Output;
 
@@ -39,7 +38,7 @@ impl QuotaNotes {
 
 /// Returns true if a submission was refused because the cluster is full.
 pub(super) fn is_full(error: &Diagnostic) -> bool {
-    error.code == Code::Busy || compat::is_cluster_full(error)
+    error.code == Code::Busy || error.reason == Some(ErrorReason::ClusterFull)
 }
 
 /// A shorter wait gets no note, because within this time the cluster frees the space of the results that `map` has

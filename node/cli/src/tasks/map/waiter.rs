@@ -14,8 +14,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::compat;
 use api::diagnostic::{Code, Diagnostic};
+use api::migration::is_result_refused;
 use api::tasks::task;
 use api::types::{self, CancelTask, TaskState};
 use futures_util::FutureExt as _;
@@ -27,7 +27,7 @@ use super::ends::EndWatcher;
 use super::printer::LinePrinter;
 use super::settings::may_run_twice;
 use super::work::{LineSubmitter, SubmittedLine};
-use crate::compat::is_given_up;
+use crate::tasks::attached::is_given_up;
 use crate::tasks::history;
 use crate::tasks::outputs::OutputError;
 
@@ -134,7 +134,7 @@ impl ResultWaiter<'_> {
                 // key names the ended session. Forget that session, so that the next tasks belong to a new one.
                 self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
             }
-            let is_refused = compat::is_result_refused(&view);
+            let is_refused = is_result_refused(&view);
             let is_dropped = is_refused || is_given_up(&view);
             if !is_dropped || !may_run_twice(&self.submitter.settings) {
                 return Ok(EndedLine { attempts, ..EndedLine::new(task, &view) });

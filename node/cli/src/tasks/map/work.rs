@@ -204,7 +204,7 @@ impl LineSubmitter {
 
 /// Returns true if the error is about a task that cannot be recorded, and says nothing about others.
 fn concerns_single_task(error: &Diagnostic) -> bool {
-    matches!(error.code, Code::TooLarge | Code::Invalid) && !api::compat::is_unknown_field(error)
+    matches!(error.code, Code::TooLarge | Code::Invalid)
 }
 
 impl OpenTasks {

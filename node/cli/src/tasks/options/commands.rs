@@ -3,7 +3,7 @@
 //! A *command* here is the program that a task runs. These flags become parts of the task's input, an `ExecPayload`.
 //!
 //! The payload is built in two stages: `base_payload` needs only the command line, and `complete` adds what depends on
-//! the task and the cluster. A `Word` is an `OsString` that can be written as JSON.
+//! the task. A `Word` is an `OsString` that can be written as JSON.
 //!
 //! A payload names its working directory in one of two ways. A `folder` is required, so the command runs only on a node
 //! that has it. A `preferred_folder` is used if the node has it.
@@ -21,7 +21,6 @@ use protocol::sorting::CollectTree as _;
 use sdk::handler::exec::ExecPayload;
 use sdk::handler::word::Word;
 
-use crate::compat::KnownFields;
 use crate::tasks::options::{exported, headings};
 use crate::tasks::sending::FileOptions;
 
@@ -48,13 +47,8 @@ pub(crate) struct CommandOptions {
 
 impl CommandOptions {
     /// Returns the payload of a command with these options. The directory is required on the node only if the user has
-    /// named it, or if the program is a relative path in it. Otherwise it is only preferred. A cluster that is too old
-    /// to know preferred directories gets none.
-    pub(crate) fn base_payload(
-        &self,
-        command: Vec<OsString>,
-        knows_preferred_folder: bool,
-    ) -> Result<ExecPayload, Diagnostic> {
+    /// named it, or if the program is a relative path in it. Otherwise it is only preferred.
+    pub(crate) fn base_payload(&self, command: Vec<OsString>) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
         // `./backup.sh` and `bin/backup` depend on the working directory. `tar` and `/bin/tar` do not.
         let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
@@ -63,15 +57,14 @@ impl CommandOptions {
         Ok(if self.folder.is_some() || is_in_directory {
             ExecPayload { folder: Some(self.folder()?), ..payload }
         } else {
-            ExecPayload { preferred_folder: knows_preferred_folder.then_some(self.folder()?), ..payload }
+            ExecPayload { preferred_folder: Some(self.folder()?), ..payload }
         })
     }
 
-    /// Adds the parts of a command's payload that depend on its task and on the cluster: the exported
-    /// variables, and the directory without symbolic links if the cluster's version knows that field.
-    pub(crate) fn complete(&self, payload: ExecPayload, task: &NewTask, known: KnownFields) -> ExecPayload {
+    /// Adds the exported variables, which depend on the task, and the directory without symbolic links.
+    pub(crate) fn complete(&self, payload: ExecPayload, task: &NewTask) -> ExecPayload {
         let folder = payload.folder.as_ref().or(payload.preferred_folder.as_ref());
-        let real_folder = folder.filter(|_| known.paths).and_then(real_folder);
+        let real_folder = folder.and_then(real_folder);
         let mut env = self.env_with_exported(&task.resources);
         env.extend(payload.env);
         ExecPayload { env, real_folder, ..payload }
@@ -150,9 +143,8 @@ mod tests {
 
     #[test]
     fn only_a_program_in_the_folder_needs_it_on_every_node() {
-        let needs_folder = |program: &str| {
-            CommandOptions::default().base_payload(vec![program.into()], true).unwrap().folder.is_some()
-        };
+        let needs_folder =
+            |program: &str| CommandOptions::default().base_payload(vec![program.into()]).unwrap().folder.is_some();
         assert_eq!(["./backup.sh", "bin/backup", "tar", "/bin/tar"].map(needs_folder), [true, true, false, false]);
     }
 

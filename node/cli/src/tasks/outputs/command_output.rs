@@ -7,9 +7,9 @@
 
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, TaskState};
-use sdk::compat::cuts;
 use sdk::handler::exec::{self, Cut, Report};
 use sdk::handler::outputs::{OutputFiles, OutputStream};
+use sdk::migration::cuts;
 
 use super::OutputError;
 use super::receipts::Series;
@@ -96,7 +96,7 @@ impl CommandOutput {
         if self.cut().is_none_or(|cut| cut.stdout_bytes == 0) {
             return Ok(());
         }
-        let hint = "a node whose disk is full, `tenure worker exec` and nodes before release 0.8.0 keep only the end \
+        let hint = "a node whose disk is full and `tenure worker exec` keep only the end \
                     of a large output; `tenure task logs` may have the rest";
         Err(self.incomplete("its worker has kept only the end", hint))
     }

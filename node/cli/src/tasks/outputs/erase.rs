@@ -45,7 +45,7 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Ex
     }
     for (key, newest) in keys {
         // The lookup does not search the archive, but the erasure does. So a key is unknown only if both find nothing.
-        let has_runs = erasure.erase_key(key, newest.as_ref().ok().copied()).await?;
+        let has_runs = erasure.erase_key(key).await?;
         erasure.unknown_keys.extend(newest.err().filter(|_| !has_runs));
     }
     // If every name is an unknown key, the exit code says "not found" instead of reporting a partial erasure.
@@ -60,8 +60,7 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Ex
 /// Removes a job, and erases its tasks and the tasks of all earlier jobs with this name.
 pub(crate) async fn job(name: &str, is_forced: bool, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
-    // An empty request tests whether the token's role and the cluster version allow erasure. If they do not, the job
-    // must not be removed.
+    // An empty request tests whether the token's role allows erasure. If it does not, the job must not be removed.
     erasure.cluster.call(ERASE, (), &EraseTasks::default()).await?;
     let (is_present, members) = match erasure.remove_job(name, is_forced).await {
         Err(error) if error.code == Code::NotFound => (false, BTreeSet::new()),
@@ -167,26 +166,13 @@ impl<'a> EraseCommand<'a> {
         Ok(kept)
     }
 
-    /// Erases all runs of a key, and returns true if it has any. A node of an earlier release knows no keys, and erases
-    /// only the newest run.
-    async fn erase_key(&mut self, key: &str, newest: Option<TaskId>) -> Result<bool, Diagnostic> {
+    /// Erases all runs of a key, and returns true if it has any.
+    async fn erase_key(&mut self, key: &str) -> Result<bool, Diagnostic> {
         let mut request = EraseTasks::default();
         request.key = Some(key.to_owned());
-        match self.send(&request).await {
-            Err(error) if error.code == Code::Usage => {
-                let Some(newest) = newest else { return Ok(false) };
-                let kept = self.erase(&BTreeSet::from([newest])).await?;
-                self.kept.extend(kept);
-                let why = format!("earlier runs of {} may remain, because the node is not upgraded", quoted(key));
-                self.output.warning(&why);
-                Ok(true)
-            }
-            response => {
-                let response = response?;
-                self.kept.extend(ids(&response.kept));
-                Ok(response.count > 0 || !response.kept.is_empty())
-            }
-        }
+        let response = self.send(&request).await?;
+        self.kept.extend(ids(&response.kept));
+        Ok(response.count > 0 || !response.kept.is_empty())
     }
 
     /// Sends a request, and adds its results, except for the named tasks that are kept.

@@ -51,7 +51,7 @@ impl KnownResults {
     /// Returns true if a command that was sent this version of a file has returned content with this hash.
     pub(super) fn contains(&self, name: &Path, content: u64, sent: SentVersion) -> bool {
         let hash = self.hasher.hash_one((name, content, sent));
-        // Two `Unknown` versions, which come from nodes of release 0.10.0, may be different files. So such a result
+        // Two `Unknown` versions, which release 0.10.0 has stored, may be different files. So such a result
         // counts only if this process has written it.
         self.own.contains(&hash) || (sent != SentVersion::Unknown && self.stored().contains(&hash))
     }

@@ -39,7 +39,6 @@ use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
 use api::cluster::status::MEMBERS;
-use api::compat::is_unknown_path;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::outputs::{OutputQuery, PIECE_MAX, RETURNED, STDERR, STDOUT};
 use bytes::Bytes;
@@ -250,8 +249,7 @@ impl OutputFetcher {
                 Err(error) => return Err(OutputError::of_request(error)),
             }
             tokio::time::sleep(PAUSE).await;
-            // The contacted node may be too old for the route, or may be the only node that cannot reach the file. So
-            // try another.
+            // The contacted node may be the only one that cannot reach the file, so try another.
             tries += 1;
             cluster = cluster.beginning_at(tries);
         }
@@ -287,11 +285,6 @@ fn request(command: &CommandOutput, stream: OutputStream, offset: u64, limit: u6
 impl OutputError {
     /// Classifies the last error of the requests for a piece.
     fn of_request(error: Diagnostic) -> Self {
-        if is_unknown_path(&error) {
-            let why = "the contacted node is too old to send a large output; \
-                       use --node to choose a node of release 0.8.0 or later";
-            return Self::Incomplete(Diagnostic::new(Code::TaskFailed, format!("{why} ({})", error.message)));
-        }
         if matches!(error.code, Code::NotFound | Code::Compacted) { Self::Missing(error) } else { Self::Other(error) }
     }
 }
@@ -322,15 +315,3 @@ const RELAY_WAIT: Duration = Duration::from_secs(5);
 
 /// Time limit for one piece, unless its transfer makes progress.
 const TIMEOUT: Duration = Duration::from_secs(15);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_old_node_is_no_reason_to_run_a_command_again() {
-        let of = |message: &str| OutputError::of_request(Diagnostic::new(Code::NotFound, message));
-        assert!(matches!(of("no such path: /v1/tasks/t3/stdout"), OutputError::Incomplete(_)));
-        assert!(matches!(of("the stdout of t3 is missing"), OutputError::Missing(_)));
-    }
-}

@@ -6,8 +6,8 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use api::compat::failure_of_command;
 use api::diagnostic::{Code, Diagnostic};
+use api::migration::failure_of_command;
 use api::types::{FailureCause, Task, TaskState};
 use sdk::handler::exec::Report;
 

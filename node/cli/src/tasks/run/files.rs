@@ -6,11 +6,10 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::Diagnostic;
 use sdk::handler::exec::{ExecPayload, TargetFiles};
 use sdk::handler::word::Word;
 
-use crate::compat::KnownFields;
 use crate::tasks::options::{CommandOptions, headings};
 
 /// The flags that name these files.
@@ -28,23 +27,14 @@ pub(super) struct RuleFiles {
 
 impl RuleFiles {
     /// Adds the files to a command.
-    pub(super) fn add_to(&self, payload: &mut ExecPayload, known: KnownFields) -> Result<(), Diagnostic> {
+    pub(super) fn add_to(&self, payload: &mut ExecPayload) {
         if self.targets().next().is_none() && self.needs_path.is_empty() {
-            return Ok(());
+            return;
         }
         // The files are in the working directory, so the command must run there, and not merely prefer it.
         payload.folder = payload.folder.take().or(payload.preferred_folder.take());
-        // `known.paths` is true if the cluster's version supports these fields. An older cluster gets no targets, so
-        // only this process can remove them (see `watch`). It cannot choose a node by a path, so that is an error.
-        if known.paths {
-            payload.targets = self.targets().cloned().map(Word).collect();
-            payload.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
-        } else if !self.needs_path.is_empty() {
-            return Err(
-                Diagnostic::new(Code::Invalid, "--needs-path needs cluster version 10").hint("upgrade all nodes")
-            );
-        }
-        Ok(())
+        payload.targets = self.targets().cloned().map(Word).collect();
+        payload.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
     }
 
     /// Records the states of the targets on this machine before the command starts. If the command is interrupted, the

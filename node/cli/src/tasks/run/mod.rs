@@ -32,7 +32,6 @@ use sdk::tasks::once_keys::KeyUse;
 
 use self::files::RuleFiles;
 use self::printer::{Printing, TaskPrinter};
-use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
@@ -66,25 +65,23 @@ pub struct Args {
 }
 
 impl Args {
-    /// Returns the task, and true if its output can be read while it runs.
-    async fn task(&self, cluster: &Cluster, output: &Output) -> Result<(NewTask, bool), Diagnostic> {
+    /// Returns the task.
+    async fn task(&self, cluster: &Cluster, output: &Output) -> Result<NewTask, Diagnostic> {
         let settings = self.submission.settings(exec::KIND, cluster, output).await?;
 
-        // Build the payload, the task's input, in stages. `known` says which of its optional fields the cluster's
-        // version supports: `places` is for preferred and home directories, `short_result` keeps only the last lines of
-        // stdout in the result, and `split_log` keeps a log of each output stream, which allows live output.
-        let known @ KnownFields { places, short_result, split_log, .. } = KnownFields::of(cluster).await?;
-        let payload = self.submission.command_options.base_payload(self.command.clone(), places)?;
+        // Build the payload, the task's input, in stages.
+        let payload = self.submission.command_options.base_payload(self.command.clone())?;
         // Add the exported variables, the files that a build rule needs and makes, and stdin.
-        let payload = self.submission.command_options.complete(payload, &settings, known);
-        let mut payload = ExecPayload { short_result, split_log, ..payload };
-        self.files.add_to(&mut payload, known)?;
+        let payload = self.submission.command_options.complete(payload, &settings);
+        // The result keeps only the last lines of stdout, and a log of each stream allows live output.
+        let mut payload = ExecPayload { short_result: true, split_log: true, ..payload };
+        self.files.add_to(&mut payload);
         if !self.no_stdin {
             input::add_stdin(&mut payload, output).await?;
         }
         // Upload the files of `--send`, and name them in the payload.
         let payload = self.submission.command_options.files.upload(None, cluster, output).await?.add_to(payload);
-        Ok((command_task(&payload, &NewTask { retries: settings.retries.or(Some(0)), ..settings }), split_log))
+        Ok(command_task(&payload, &NewTask { retries: settings.retries.or(Some(0)), ..settings }))
     }
 }
 
@@ -94,7 +91,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let mut expiry = pin!(expired(frame.timeout));
     let frame = &CommandFrame { timeout: None, ..frame.clone() };
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let (task, is_live) = tokio::select! {
+    let task = tokio::select! {
         task = args.task(&cluster, output) => task?,
         error = &mut expiry => return Err(error),
     };
@@ -122,7 +119,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
 
     // Print its output until it ends, in which case the first branch returns from this function. Every other outcome
     // means that this program stops waiting early, and yields the exit code or the error for that.
-    let mut printing = TaskPrinter { id, is_fresh, is_live, may_repeat, frame: frame.clone() }.start();
+    let mut printing = TaskPrinter { id, is_fresh, may_repeat, frame: frame.clone() }.start();
     let early_exit = tokio::select! {
         biased;
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
@@ -185,7 +182,7 @@ async fn record(
     };
     let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
     // Refuse a key that belongs to an earlier task of another type.
-    submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded, cluster).await?;
+    submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded)?;
     recorded.note.iter().for_each(|note| output.note(note));
     Ok((parse_response_id(&recorded.id)?, is_attached || recorded.fresh))
 }

@@ -39,8 +39,6 @@ pub(super) struct TaskPrinter {
     pub(super) id: TaskId,
     /// False if `--key` has led to a task that existed before. The output of its earlier attempts is then left out.
     pub(super) is_fresh: bool,
-    /// True if the cluster logs stdout and stderr separately, so that they can be printed while the command runs.
-    pub(super) is_live: bool,
     /// True if the user has asked for retries, and expects the output of several attempts.
     pub(super) may_repeat: bool,
     pub(super) frame: CommandFrame,
@@ -96,8 +94,7 @@ impl TaskPrinter {
                 never = self.explain_wait(&cluster) => match never {},
             }
         };
-        let live =
-            async { if is_raw && self.is_live { self.follow(&cluster).await } else { Ok(PrintPosition::default()) } };
+        let live = async { if is_raw { self.follow(&cluster).await } else { Ok(PrintPosition::default()) } };
         let (task, printed) = tokio::try_join!(end, live)?;
         let flaw = if is_raw {
             self.print_rest(&task, printed, cluster.clone()).await.err()

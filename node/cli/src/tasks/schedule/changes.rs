@@ -60,8 +60,7 @@ pub(super) fn earlier<'a>(
     })
 }
 
-/// Returns the flags in which a schedule to import differs from the existing one. A node of an earlier release does not
-/// report the options of the task, so these are then left out.
+/// Returns the flags in which a schedule to import differs from the existing one.
 pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
     // `definition` converts a task of the request into the cluster's form, and `described` puts a hook into words.
     let hook = new.on_failure.as_ref().and_then(|task| task.definition().ok());

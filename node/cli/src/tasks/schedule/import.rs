@@ -26,7 +26,6 @@ use super::jobs::{self, Planned};
 use super::sources::{self, FoundCrontab};
 use super::view::note_removal;
 use super::{ScheduleFlags, given_or_local_zone, show};
-use crate::compat::{for_older_nodes, knows_places};
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::tasks::options::{CommandOptions, command_task, note_short_keep};
@@ -76,18 +75,10 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
     note_short_keep(args.flags.task_options.keep, output);
-    // Nodes of old releases do not know all fields of a command's payload.
-    let has_old_nodes = !knows_places(cluster).await?;
-    let new_schedules = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
+    let new_schedules = jobs.iter().map(|job| args.schedule(job)).collect::<Result<Vec<_>, _>>()?;
     let existing = existing_schedules(cluster).await?;
     // Identical jobs get the suffixes `-2`, `-3` and so on, so that their names differ.
     jobs::number(&mut jobs, &existing);
-    if has_old_nodes {
-        output.note(
-            "until all nodes are upgraded, background programs are stopped when their job ends, \
-             and --prune finds nothing",
-        );
-    }
 
     // Add or replace the schedule of each job.
     for (job, schedule) in jobs.iter().zip(&new_schedules) {
@@ -164,11 +155,6 @@ impl Args {
         if !self.prune && ![name, &job.former_name].contains(&&earlier.name) {
             output.note(format!("{name} does not replace {}, which has other --needs, so both run", earlier.name));
         }
-        if earlier.options.is_none() {
-            output.note(format!(
-                "{name}: the node runs an earlier release, which does not show if an option like --keep changes"
-            ));
-        }
     }
 
     /// Refuses crontabs with invalid lines, or says that these are left out.
@@ -188,12 +174,11 @@ impl Args {
 
     /// Returns the schedule of a job. The defaults match cron: one run at each scheduled time, without retries, and
     /// missed runs are skipped.
-    fn schedule(&self, job: &Planned, has_old_nodes: bool) -> Result<NewSchedule, Diagnostic> {
+    fn schedule(&self, job: &Planned) -> Result<NewSchedule, Diagnostic> {
         let settings = self.flags.task_options.task()?;
         let retries = settings.retries.unwrap_or(0);
         let delivery = (retries == 0).then_some(Delivery::AtMostOnce).or(settings.delivery.clone());
-        let order = if has_old_nodes { for_older_nodes(&job.order) } else { job.order.clone() };
-        let task = command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings });
+        let task = command_task(&job.order, &NewTask { retries: Some(retries), delivery, ..settings });
         let chosen = self.flags.schedule(task, &CommandOptions::default())?;
         Ok(NewSchedule {
             cron: Some(job.cron.clone()),

@@ -21,7 +21,6 @@ use api::types::{Missed, NewSchedule, NewTask, Overlap, Schedule, ScheduleQuery,
 use protocol::state::{JobSettings, When};
 
 use self::view::{list, show, show_details};
-use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
@@ -168,7 +167,7 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
             add.flags.hook.task()?;
             note_short_keep(add.flags.task_options.keep, output);
             let files = add.command_options.files.upload(Some(&add.name), &cluster, output).await?;
-            let (name, schedule) = add.schedule(files, KnownFields::of(&cluster).await?)?;
+            let (name, schedule) = add.schedule(files)?;
             let earlier = cluster.fetch(schedules::GET.at(&name)).await.ok();
             let added = cluster.call(schedules::SET.document(), &name, &schedule).await?;
             show(&added, frame);
@@ -219,9 +218,8 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
 }
 
 impl AddScheduleArgs {
-    /// Returns the name and the request for the new schedule. `files` are the uploads of its command, and `known` says
-    /// which optional fields of a command all workers accept.
-    fn schedule(self, files: CommandFiles, known: KnownFields) -> Result<(String, NewSchedule), Diagnostic> {
+    /// Returns the name and the request for the new schedule. `files` are the uploads of its command.
+    fn schedule(self, files: CommandFiles) -> Result<(String, NewSchedule), Diagnostic> {
         let Self { name, cron, tz, every, flags, kind, payload, command_options, command } = self;
         let mut settings = flags.task_options.task()?;
         if !command_options.files.returned.is_empty() {
@@ -230,8 +228,8 @@ impl AddScheduleArgs {
         let task = match kind {
             Some(kind) => NewTask { kind, payload_text: payload, ..settings },
             None => {
-                let base = command_options.base_payload(command, known.places)?;
-                command_task(&files.add_to(command_options.complete(base, &settings, known)), &settings)
+                let base = command_options.base_payload(command)?;
+                command_task(&files.add_to(command_options.complete(base, &settings)), &settings)
             }
         };
         let zone = cron.is_some().then(|| given_or_local_zone(tz.as_deref())).transpose()?;
@@ -288,7 +286,7 @@ mod tests {
         let matches =
             AddScheduleArgs::augment_args(Command::new("add")).try_get_matches_from(words).expect("valid flags");
         let add = AddScheduleArgs::from_arg_matches(&matches).expect("the flags are complete");
-        let (name, schedule) = add.schedule(CommandFiles::default(), KnownFields::default()).unwrap();
+        let (name, schedule) = add.schedule(CommandFiles::default()).unwrap();
         assert_eq!((name.as_str(), schedule.cron.as_deref()), ("nightly", Some("@daily")));
         assert_eq!((schedule.task.priority, schedule.task.keep_ms), (Some(-5), Some(48 * 3_600_000)));
     }

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
+use api::parse;
 use api::tasks::schedules;
 use api::text::listed;
 use api::types::{ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings, millis};
-use api::{compat, parse};
 use clap::builder::PossibleValuesParser;
 use protocol::state::bounds::STANDARD_KEEP;
 use sdk::handler::exec;
@@ -79,7 +79,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
         return Err(Diagnostic::new(Code::Usage, "no setting was given")
             .hint("give a flag such as --cron, --retries or --clear"));
     }
-    let new = cluster.call(schedules::CONFIGURE.document(), &args.name, &request).await.map_err(with_upgrade_hint)?;
+    let new = cluster.call(schedules::CONFIGURE.document(), &args.name, &request).await?;
     show(&new, frame);
     let changes = changes::shown(&old, &new);
     changes.iter().for_each(|change| frame.output.note(format!("changed {change}")));
@@ -140,7 +140,7 @@ impl Args {
         if has_command && old.kind != exec::KIND {
             // Every release that supports `schedule set` also knows the payload's field `preferred_folder`, so there is
             // no need to ask for the cluster's version.
-            let base = command_options.base_payload(self.command.clone(), /* knows_preferred_folder */ true)?;
+            let base = command_options.base_payload(self.command.clone())?;
             let task = command_task(&files.add_to(exec::ExecPayload { env, ..base }), &Default::default());
             (set.kind, set.payload) = (Some(task.kind), task.payload);
         } else if has_command || *command_options != CommandOptions::default() {
@@ -213,14 +213,6 @@ fn without_default(flag: clap::Arg) -> clap::Arg {
 /// Converts labels or headers into changes that set them. In a change, `None` would remove the name.
 fn additions(texts: BTreeMap<String, String>) -> BTreeMap<String, Option<String>> {
     texts.into_iter().map(|(name, text)| (name, Some(text))).collect()
-}
-
-fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
-    if !compat::is_unknown_path(&error) {
-        return error;
-    }
-    Diagnostic::new(Code::Invalid, "the node runs an earlier release, which cannot change individual settings")
-        .hint("upgrade all nodes, or give all settings to `tenure schedule add`")
 }
 
 /// The values of `--clear`.

@@ -58,8 +58,7 @@ pub(super) fn note_removal(removed: &Schedule, output: &Output) {
         // the task that is queued behind it.
         output.note(format!("{count} will still run; to prevent that: tenure task cancel {}", tasks.join(" ")));
     }
-    // A node of an earlier release does not search for the waiting tasks, so some may exist.
-    if removed.more_may_wait.unwrap_or(true) && removed.last_task.is_some() {
+    if removed.more_may_wait == Some(true) && removed.last_task.is_some() {
         output.note("more of its tasks may be waiting: see `tenure task ls --state waiting` and `tenure task cancel`");
     }
 }

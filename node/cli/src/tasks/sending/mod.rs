@@ -27,7 +27,6 @@ use serde_json::{Value, json};
 pub(crate) use self::packed::Packed;
 pub(crate) use self::sent_path::{SentPath, UnreadPath};
 pub(crate) use self::uploader::Uploader;
-use crate::compat::KnownFields;
 use crate::shell::output::Output;
 use crate::tasks::options::headings;
 
@@ -49,7 +48,7 @@ pub(crate) struct FileOptions {
 pub(crate) struct CommandFiles {
     /// The hashes of the uploads.
     send: Vec<String>,
-    /// The names of the uploads. Empty if the workers are too old to accept them.
+    /// The names of the uploads.
     send_names: Vec<SentName>,
     returned: Vec<Word>,
 }
@@ -60,22 +59,13 @@ impl FileOptions {
         !self.send.is_empty() || !self.returned.is_empty()
     }
 
-    /// Returns an error if the flags are used, but a worker of the cluster may be too old for them. Otherwise returns
-    /// true if the flags are used and the workers also accept `send_names`, the name of each upload beside its hash.
-    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<bool, Diagnostic> {
+    /// Returns an error if the flags name too many paths.
+    pub(crate) fn check(&self) -> Result<(), Diagnostic> {
         if self.send.len() > Upload::MAX_PER_TASK {
             let why = format!("a command can have at most {} paths for --send", Upload::MAX_PER_TASK);
             return Err(usage(why).hint("send the directory that contains them"));
         }
-        if !self.is_used() {
-            return Ok(false);
-        }
-        let known = KnownFields::of(cluster).await?;
-        if !known.paths {
-            return Err(Diagnostic::new(Code::Invalid, "--send and --return need release 0.10.0 on all nodes")
-                .hint("finish the upgrade; `tenure node ls` shows the release of each node"));
-        }
-        Ok(known.send_names)
+        Ok(())
     }
 
     /// Sends the files to the cluster. They count against the quota of the prefix to which the name `owner` belongs,
@@ -90,9 +80,9 @@ impl FileOptions {
         let returned = returned.collect::<Result<_, _>>()?;
         let (sent, packed) =
             Packed::read(self.send.iter().map(|path| UnreadPath::new(path)).collect::<Result<_, _>>()?)?;
-        let has_send_names = self.check(cluster).await?;
+        self.check()?;
         Uploader::new(cluster.clone(), owner, packed, output).ensure(&Vec::from_iter(&sent)).await?;
-        Ok(CommandFiles::new(&sent, has_send_names, returned))
+        Ok(CommandFiles::new(&sent, returned))
     }
 
     /// Sends the files for the retry of a job, and returns their hashes. Each path replaces the earlier upload with the
@@ -104,11 +94,8 @@ impl FileOptions {
         cluster: &Cluster,
         output: &Output,
     ) -> Result<Vec<String>, Diagnostic> {
-        let can_replace = self.check(cluster).await?;
-        if !can_replace && sources.iter().any(|source| source.path().is_dir()) {
-            output.warning("until all nodes run release 0.11.0, a directory keeps the files that you have deleted");
-        }
-        sources.iter_mut().for_each(|source| source.replaces = can_replace);
+        self.check()?;
+        sources.iter_mut().for_each(|source| source.replaces = true);
         let (sent, packed) = Packed::read(sources)?;
         Uploader::new(cluster.clone(), Some(job), packed, output).ensure(&Vec::from_iter(&sent)).await?;
         Ok(sent.iter().map(SentPath::hash).collect())
@@ -116,8 +103,8 @@ impl FileOptions {
 }
 
 impl CommandFiles {
-    pub(crate) fn new(sent: &[SentPath], has_send_names: bool, returned: Vec<Word>) -> Self {
-        let send_names = if has_send_names { sent.iter().map(SentPath::sent_name).collect() } else { Vec::new() };
+    pub(crate) fn new(sent: &[SentPath], returned: Vec<Word>) -> Self {
+        let send_names = sent.iter().map(SentPath::sent_name).collect();
         Self { send: sent.iter().map(SentPath::hash).collect(), send_names, returned }
     }
 

@@ -23,7 +23,6 @@ use api::text::counted;
 use api::types::{FailedUndoTask, RepeatedStep, ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
 
 use super::{may_proceed, timeline};
-use crate::compat;
 use crate::shell::output::Output;
 
 /// Prints the warnings about these requests, and a note on the steps that failed child tasks keep. After a warning in
@@ -149,17 +148,13 @@ fn listed(names: &BTreeSet<String>) -> String {
     named.join(", ") + more
 }
 
-/// Asks the cluster which steps the replays would repeat, without replaying anything. An old node refuses such a
-/// preview as invalid, and the result then lacks that request.
+/// Asks the cluster which steps the replays would repeat, without replaying anything.
 async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<CombinedPreview, Diagnostic> {
     let mut preview = CombinedPreview::default();
     for request in requests {
         let mut request = WantedDeadTasks { preview: true, ..request.clone() };
         loop {
-            let part = match cluster.call(dead_tasks::REPLAY, (), &request).await {
-                Err(error) if error.code == Code::Invalid && !compat::previews_replays(cluster).await? => break,
-                part => part?,
-            };
+            let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
             for RepeatedStep { name, tasks, is_in_child, .. } in part.repeated_steps {
                 preview.repeated.entry((name, is_in_child)).or_default().extend(tasks);
             }
@@ -232,16 +227,12 @@ mod tests {
     use crate::shell::output::{Color, Format};
     use crate::tasks::mock_node::MockNode;
 
-    /// Announces a replay to a node that refuses its preview, and reports a cluster version if it is given one.
-    async fn announce_refused(status: &'static str, code: Code, version: Option<u16>) -> Result<(), Code> {
+    /// Announces a replay to a node that refuses its preview.
+    async fn announce_refused(status: &'static str, code: Code) -> Result<(), Code> {
         let node = MockNode::bind();
         let cluster = Cluster::new([node.address()]);
         let node = std::thread::spawn(move || {
             node.receive("}").answer(status, &Diagnostic::new(code, "refused").to_problem().to_string());
-            if let Some(version) = version {
-                let status = json!({ "schema": "tenure/v1", "version": version });
-                node.receive("\r\n\r\n").answer("200 OK", &status.to_string());
-            }
         });
         let output = Output::new(Format::Table, Color::Never, true, true);
         let announced = announce(&cluster, &[WantedDeadTasks::default()], &output).await;
@@ -263,9 +254,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_preview_stops_the_replay_unless_the_node_may_lack_previews() {
-        assert_eq!(announce_refused("504 Gateway Timeout", Code::Timeout, None).await, Err(Code::Timeout));
-        assert_eq!(announce_refused("400 Bad Request", Code::Invalid, Some(10)).await, Err(Code::Invalid));
-        assert_eq!(announce_refused("400 Bad Request", Code::Invalid, Some(9)).await, Ok(()));
+    async fn a_failed_preview_stops_the_replay() {
+        assert_eq!(announce_refused("504 Gateway Timeout", Code::Timeout).await, Err(Code::Timeout));
+        assert_eq!(announce_refused("400 Bad Request", Code::Invalid).await, Err(Code::Invalid));
     }
 }

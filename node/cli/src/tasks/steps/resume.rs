@@ -89,12 +89,7 @@ pub(crate) async fn run(args: &Args, frame: &CommandFrame) -> Result<(), Diagnos
 async fn announce_rerun(cluster: &Cluster, id: &str, request: &ResumeTask, output: &Output) -> Result<(), Diagnostic> {
     let mut preview = request.clone();
     preview.preview = true;
-    let warning = match cluster.call(signals::RESUME, id, &preview).await {
-        // An old node has no previews. If the request is invalid for another reason, the rerun itself reports that.
-        Err(error) if error.code == Code::Invalid => None,
-        previewed => previewed?.warning,
-    };
-    let Some(warning) = warning else { return Ok(()) };
+    let Some(warning) = cluster.call(signals::RESUME, id, &preview).await?.warning else { return Ok(()) };
     output.warning(&warning);
     if may_proceed("Run this step again?").await {
         Ok(())

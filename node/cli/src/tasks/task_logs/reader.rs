@@ -107,16 +107,9 @@ impl LogCursor<'_> {
 
     /// Returns the position of the present end.
     pub(super) async fn end(mut self) -> Result<u64, Diagnostic> {
-        let too_old = Diagnostic::new(Code::Invalid, "--tail needs cluster version 9")
-            .hint("upgrade all nodes, or pipe the log into `tail`");
-        // A request for the last zero bytes gets an empty part at the end. An older node refuses that parameter, or
-        // ignores it and sends bytes.
+        // A request for the last zero bytes gets an empty part at the end.
         self.query.tail_bytes = Some(0);
-        match self.next().await {
-            Err(error) if error.code == Code::Usage => Err(too_old.cause(error.message)),
-            Ok(Some(part)) if !part.bytes.is_empty() => Err(too_old),
-            part => Ok(part?.map_or(0, |part| part.offset)),
-        }
+        Ok(self.next().await?.map_or(0, |part| part.offset))
     }
 
     /// Returns the next part, or `None` if nothing follows that is within reach.

@@ -16,7 +16,6 @@ use api::text::quoted;
 use api::types::TaskState;
 use protocol::TaskId;
 
-use crate::compat;
 use crate::tasks::past_tasks::gap_in_words;
 
 /// The argument of a command that takes a task.
@@ -43,11 +42,7 @@ impl TaskName {
         };
         let mut query = WorkQuery { key: Some(key.clone()), before: None };
         loop {
-            let found = match cluster.call(history::FIND, (), &query).await {
-                // A node of an earlier release lacks this endpoint.
-                Err(error) if error.code == Code::NotFound => compat::holder_of_key(cluster, key).await?,
-                found => found?,
-            };
+            let found = cluster.call(history::FIND, (), &query).await?;
             if let Some(id) = found.id {
                 return Ok((parse_response_id(&id)?, found.state));
             }

@@ -12,7 +12,6 @@ use api::types::{CancelTask, Task, TasksQuery};
 use futures_util::future::join_all;
 use serde_json::json;
 
-use crate::compat;
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::tasks::task::show;
@@ -113,10 +112,6 @@ impl CancelTarget {
 /// `t2` would fail instead of being cancelled. A task can depend only on older tasks, so the newest task comes first.
 /// But a parent waits for its children, which are newer. So the children come last, the oldest first.
 async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<CancelTarget>, u64), Diagnostic> {
-    if !compat::lists_relations(cluster).await? {
-        return Err(Diagnostic::new(Code::Invalid, "cancelling by conditions needs cluster version 9")
-            .hint("upgrade all nodes, name the tasks, or use `tenure task purge` for those that wait"));
-    }
     let query = TasksQuery { newest: true, state: Some("pending,assigned".into()), ..conditions };
     let mut pages = cluster.pages(task::LIST, query.clone(), u32::MAX);
     let (mut targets, mut children, mut spared) = (Vec::new(), Vec::new(), 0);

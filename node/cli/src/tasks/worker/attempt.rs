@@ -69,9 +69,7 @@ pub(super) async fn run(
         let (program, task, checkpoint) = file_inputs;
         Ok((create_checkpoint_file(&checkpoint)?, program.reports(&task)?))
     });
-    // A node that is too old to know parent tasks does not say which tasks are at-most-once either. With such a node,
-    // no attempt may be handed back to run again.
-    let may_repeat = link.knows_parents() && !task.at_most_once;
+    let may_repeat = !task.at_most_once;
     let (checkpoint_file, reports) = match create_files.await {
         Ok(files) => files,
         Err(why) if may_repeat => return release(link, task.fence, &why).await,
@@ -252,7 +250,7 @@ async fn send_output(link: &WorkerLink, task: &PolledTask, reports: &ProgramRepo
             match link.call(workers::LOG, &new).await {
                 Ok(_) => position = offset + bytes.len() as u64,
                 Err(error) if error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
-                // The node does not know the attempt any more, or is of an older release.
+                // The node does not know the attempt any more.
                 Err(_) => return,
             }
         } else if is_last {

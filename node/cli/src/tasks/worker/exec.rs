@@ -20,7 +20,7 @@
 //!
 //! # Invariants
 //!
-//! * The program starts once for each fencing token, even if a node of an older release sends the attempt again.
+//! * The program starts once for each fencing token, even if a node sends the attempt again.
 //! * No two programs share a GPU. The process registers anew only when all its programs have ended.
 //! * If a report does not get through, a short failure with the reason takes its place.
 //! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run
@@ -157,7 +157,7 @@ impl ExecWorker {
             let parent_count = running.waiting().len();
             let needs_children = is_exiting && parent_count > 0 && is_registration_usable;
             if needs_children && !std::mem::replace(&mut has_noted_parents, true) {
-                link.output.note(if link.knows_parents() { TAKES_CHILDREN } else { TAKES_NO_CHILDREN });
+                link.output.note(TAKES_CHILDREN);
             }
             if (takes_tasks || needs_children)
                 && self.attempts.len() < slots + parent_count
@@ -308,9 +308,6 @@ async fn poll(
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 const TAKES_CHILDREN: &str = "a running task waits for other tasks, so children may still start here";
-
-const TAKES_NO_CHILDREN: &str =
-    "a running task waits for other tasks; start another worker for them, or hand it back with a second signal";
 
 /// Time for which a registration waits for a node, unless `--timeout` is set.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::client::{Cluster, Request};
-use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, Name};
 use api::tasks::{task, workers};
@@ -56,11 +55,8 @@ pub(super) struct WorkerLink {
     pub(super) ttl: Duration,
     /// The time from which the first lease counts.
     registered: Instant,
-    /// True if the registration can be resumed at another node. False in cluster version 3, and after the end of the
-    /// registration.
+    /// True until the registration has ended. So long, it can be resumed at another node.
     can_move: AtomicBool,
-    /// True if the present node accepts the list `parents` in a poll.
-    knows_parents: AtomicBool,
     /// True once the worker has begun to shut down.
     is_draining: AtomicBool,
     /// True if the last response to a heartbeat calls for a move.
@@ -93,29 +89,16 @@ impl WorkerLink {
         let notes = output.clone();
         let waiting = cluster.clone().timeout(wait).awaiting_start().noting(move |note| notes.note(note));
         let anywhere = waiting.beginning_at(RandomState::new().hash_one(()) as usize);
-        let has_resources = !new.resources.is_empty() || !new.gpu_ids.is_empty();
         // If the response is lost, the node removes the unused registration after its time to live.
-        let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
-            Err(error) if compat::is_unknown_field(&error) && has_resources => {
-                return Err(Diagnostic::new(Code::Invalid, "the node runs an earlier release, which lacks resources")
-                    .hint("upgrade all nodes, or start the worker without resources"));
-            }
-            // A node of release 0.3.0 refuses the fields that it does not know.
-            Err(error) if compat::is_unknown_field(&error) && new.labels.is_empty() => {
-                let plain = NewWorker { name: None, host: None, pid: None, can_move: false, ..new.clone() };
-                anywhere.send(workers::REGISTER.request((), &plain)).await?
-            }
-            reply => reply?,
-        };
-        let RegisteredWorker { worker, id, knows_parents, ttl_ms, .. } = reply.answer()?;
+        let reply = anywhere.send(workers::REGISTER.request((), new)).await?;
+        let RegisteredWorker { worker, ttl_ms, .. } = reply.answer()?;
         Ok(Self {
             cluster: cluster.clone(),
             description: new.clone(),
             worker,
             ttl: Duration::from_millis(ttl_ms),
             registered: Instant::now(),
-            can_move: AtomicBool::new(id.is_some()),
-            knows_parents: AtomicBool::new(knows_parents),
+            can_move: AtomicBool::new(true),
             is_draining: AtomicBool::new(false),
             should_move: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
@@ -131,11 +114,6 @@ impl WorkerLink {
 
     pub(super) fn can_move(&self) -> bool {
         self.can_move.load(Ordering::Relaxed)
-    }
-
-    /// Returns true if the present node distinguishes parent tasks from their children.
-    pub(super) fn knows_parents(&self) -> bool {
-        self.knows_parents.load(Ordering::Relaxed)
     }
 
     /// Returns the time that a program gets to exit after it is told to stop.
@@ -170,7 +148,7 @@ impl WorkerLink {
         let (held, waiting, wait) = (running.fences(), running.waiting(), self.ttl / 2);
         // The number of free slots. A waiting attempt lends its slot, so that slot counts as free.
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
-        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), ..self.lending(&waiting) };
+        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), ..lending(&waiting) };
         let request = workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string());
         tokio::select! {
             polled = self.send(request, wait) => polled,
@@ -189,17 +167,11 @@ impl WorkerLink {
             sleep(LOAN_CHECK).await;
             let waiting = running.waiting();
             let is_due = waiting != reported || (!waiting.is_empty() && reported_at.elapsed() >= LOAN_REPEAT);
-            if is_due && self.call(workers::POLL, &self.lending(&waiting)).await.is_ok() {
+            if is_due && self.call(workers::POLL, &lending(&waiting)).await.is_ok() {
                 (reported, reported_at) = (waiting, Instant::now());
             }
         }
         std::future::pending().await
-    }
-
-    /// Returns a poll that only names the waiting attempts.
-    fn lending(&self, waiting: &[u64]) -> PollTasks {
-        let parents = if self.knows_parents() { waiting.to_vec() } else { Vec::new() };
-        PollTasks { max: Some(0), waiting: waiting.to_vec(), parents, ..PollTasks::default() }
     }
 
     /// Tells the node to send no more attempts, except for child tasks, which a waiting parent may need. No heartbeat
@@ -326,9 +298,7 @@ impl WorkerLink {
             let request =
                 Request::post(workers::REGISTER.path(())).json(&NewWorker { resume, ..self.description.clone() });
             match self.cluster.clone().timeout(self.ttl).send_to(node, request).await {
-                Ok(reply) => {
-                    let knows_parents = reply.json::<RegisteredWorker>().is_ok_and(|it| it.knows_parents);
-                    self.knows_parents.store(knows_parents, Ordering::Relaxed);
+                Ok(_) => {
                     self.output.note(format!("continuing with the node at {node}"));
                     self.location.send_replace(RegisteredNode { node: node.clone(), moves, is_settled: true });
                     if self.is_draining.load(Ordering::Relaxed) {
@@ -430,7 +400,7 @@ impl WorkerLink {
         outage: Duration,
     ) -> Result<(), Diagnostic> {
         let sent = match &ended {
-            Ok(result) => crate::compat::complete(&self.worker, result, |request| self.deliver(request, outage)).await,
+            Ok(result) => self.deliver(workers::COMPLETE.request(&self.worker, result), outage).await,
             Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure), outage).await,
         };
         // Success and `Fenced`, which means that the attempt was replaced, are final. After any other error, the
@@ -445,23 +415,14 @@ impl WorkerLink {
             let why = format!("its result was not recorded: {}", error.message);
             let mut release = ReleaseAttempt::default();
             (release.fence, release.message) = (result.fence, why.chars().take(MESSAGE_MAX).collect());
-            let released = retrying(self.ttl, || self.call(workers::RELEASE, &release)).await.map(drop);
-            // The failure below is sent only if the node refuses the hand-back permanently, as release 0.3.0 does.
-            // `Fenced` does not count as a refusal.
-            if !released.is_err_and(|refusal| !refusal.code.is_retryable() && refusal.code != Code::Fenced) {
-                return Err(error);
-            }
+            // If this fails, too, the attempt ends with the registration, or when the next poll omits it.
+            let _ = retrying(self.ttl, || self.call(workers::RELEASE, &release)).await;
+            return Err(error);
         }
         let failure = match ended {
             Ok(CompleteAttempt { attempt, fence, .. }) => {
                 let message = format!("the result was refused: {}", error.message);
-                FailAttempt {
-                    attempt,
-                    fence,
-                    message,
-                    retry: Some(error.code.is_retryable()),
-                    ..FailAttempt::default()
-                }
+                FailAttempt { attempt, fence, message, retry: Some(false), ..FailAttempt::default() }
             }
             Err(failure) => FailAttempt { output: String::new(), output_encoding: None, ..failure },
         };
@@ -470,6 +431,11 @@ impl WorkerLink {
             .await
             .and(Err(error))
     }
+}
+
+/// Returns a poll that only names the waiting attempts.
+fn lending(waiting: &[u64]) -> PollTasks {
+    PollTasks { max: Some(0), waiting: waiting.to_vec(), parents: waiting.to_vec(), ..PollTasks::default() }
 }
 
 /// Interval between two checks of the waiting attempts during a poll. It also keeps a report of loans from overtaking
@@ -504,7 +470,8 @@ mod tests {
         std::thread::spawn(move || {
             node.receive("}").answer("201 Created", r#"{"schema":"tenure/v1","worker":"w","ttl_ms":300000}"#);
             for _ in 0..2 {
-                node.receive(r#"{"max":0,"waiting":[7]}"#).answer("200 OK", r#"{"schema":"tenure/v1","tasks":[]}"#);
+                node.receive(r#"{"max":0,"waiting":[7],"parents":[7]}"#)
+                    .answer("200 OK", r#"{"schema":"tenure/v1","tasks":[]}"#);
             }
             reported.send(())
         });

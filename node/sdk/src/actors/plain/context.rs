@@ -51,8 +51,6 @@ impl ActorCx {
     /// earlier instance that ran on another node, failed or was killed. After an orderly stop, a sharded actor that starts
     /// again on the same node may get the same token.
     ///
-    /// Before cluster version 11, a sharded actor keeps its token after a failure or a kill, too.
-    ///
     /// To protect a write to Tenure's own keys, use [`condition`](Self::condition).
     #[must_use]
     pub fn fence(&self) -> Fence {

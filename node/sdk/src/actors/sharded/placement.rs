@@ -2,7 +2,7 @@
 //!
 //! The shards form a set in the replicated state, and each host holds its shards under a session. `follow` runs in a
 //! loop: `PlacementInputs::next` waits for a change of the set, and resolves each holder's session to an address.
-//! Meanwhile, `until_outdated` watches for the events after which the cached inputs must be discarded.
+//! Meanwhile, `until_replaced` watches for another cluster, for which the cached inputs must be discarded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use crate::error::Error;
 pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<ShardPlacement, Error>)) -> ! {
     let mut known = PlacementInputs::default();
     loop {
-        let (cluster, version) = (client.backend().cluster(), known.version);
+        let cluster = client.backend().cluster();
         let result = tokio::select! {
             result = known.next(client, set) => result,
-            () = until_outdated(client, cluster, version) => {
+            () = until_replaced(client, cluster) => {
                 known = PlacementInputs::default();
                 continue;
             }
@@ -52,8 +52,6 @@ pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<
 struct PlacementInputs {
     /// The revision of the set of shards.
     revision: Option<Revision>,
-    /// The cluster version that determines the format of the frames to the hosts.
-    version: Option<Version>,
     /// The address of each session that holds shards, so that it is looked up only once.
     hosts: BTreeMap<SessionId, Option<Endpoint>>,
 }
@@ -63,32 +61,25 @@ impl PlacementInputs {
     async fn next(&mut self, client: &Client, set: &SetId) -> Result<ShardPlacement, Error> {
         // `look` returns the set as soon as its revision differs from the known one.
         let set = look(client, set, self.revision).await?;
-        let version = crate::compat::sharding::version_of_frames(client).await?;
         let holders = set.members.iter().filter(|member| !member.holding.grants.is_empty());
         let holders = Vec::from_iter(holders.map(|member| member.session));
         self.hosts.retain(|session, _| holders.contains(session));
         let new = holders.into_iter().filter(|session| !self.hosts.contains_key(session));
         let found = futures_util::future::try_join_all(new.map(|session| host_of(client, session))).await?;
         self.hosts.extend(found);
-        (self.revision, self.version) = (Some(set.revision), Some(version));
-        Ok(ShardPlacement::of(&set, version, |session| *self.hosts.get(&session)?))
+        self.revision = Some(set.revision);
+        Ok(ShardPlacement::of(&set, Version::FLOOR, |session| *self.hosts.get(&session)?))
     }
 }
 
-/// Waits until the cluster was replaced or upgraded. Both can happen without a change of the set's revision, so the
-/// wait for such a change would miss them.
-async fn until_outdated(client: &Client, cluster: Option<protocol::ClusterId>, version: Option<Version>) {
-    // Frames are the messages between senders and hosts. Their format depends on the cluster version.
-    let uses_old_frames = version.is_some_and(|version| version < ShardPlacement::NEWEST_FRAMES_SINCE);
-    if cluster.is_none() && !uses_old_frames {
+/// Waits until another cluster responds at the same addresses. That can happen without a change of the set's revision,
+/// so the wait for such a change would miss it.
+async fn until_replaced(client: &Client, cluster: Option<protocol::ClusterId>) {
+    if cluster.is_none() {
         return std::future::pending().await;
     }
-    loop {
+    while cluster == client.backend().cluster() {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_upgraded = uses_old_frames && client.speaks(ShardPlacement::NEWEST_FRAMES_SINCE).await == Ok(true);
-        if is_upgraded || cluster != client.backend().cluster() {
-            return;
-        }
     }
 }
 
@@ -103,5 +94,5 @@ async fn host_of(client: &Client, session: SessionId) -> Result<(SessionId, Opti
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// The interval at which `until_outdated` checks the cluster's id and version.
+/// The interval at which `until_replaced` checks the cluster's id.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -105,7 +105,7 @@ impl TroubleReporter {
         let operation = ActorOperation { kind: self.member.kind.clone(), action: ActorAction::NoteStart { failure } };
         let client = self.member.client.clone().timeout(REPORT_INTERVAL);
         jobs.spawn(async move {
-            // An old cluster refuses this. A lost report is repeated, and an outdated one expires.
+            // A lost report is repeated, and an outdated one expires.
             let _ = client.write(Operation::Actors(operation)).await;
             Ok(())
         });

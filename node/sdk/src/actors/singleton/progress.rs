@@ -110,7 +110,7 @@ impl HostSession {
     /// records any problem.
     async fn note_trouble(&self, failure: Option<String>) {
         let operation = ActorOperation { kind: self.kind.clone(), action: ActorAction::NoteStart { failure } };
-        // An old cluster refuses this. A lost note is repeated with the next report, and an outdated one expires.
+        // A lost note is repeated with the next report, and an outdated one expires.
         let _ = self.client.clone().timeout(NOTE_MAX).write(Operation::Actors(operation)).await;
     }
 }

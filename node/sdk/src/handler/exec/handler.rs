@@ -47,7 +47,6 @@ use super::variables::Variables;
 use super::workspace::Workspaces;
 use super::written::Written;
 use super::{ExecPayload, STEP_KEY, WORKER_NODES, waiting};
-use crate::compat;
 use crate::handler::effects::Effects;
 use crate::handler::outputs::{OutputStore, ScratchDirectory};
 use crate::handler::slot::Slot;
@@ -228,20 +227,7 @@ impl ExecHandler {
 
 impl RawHandler for ExecHandler {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
-        async move {
-            let result = self.attempt(cx, &payload, cx.may_pass_on).await;
-            // A cluster that does not support declines yet needs a fallback: if the decline was optional, run the
-            // command here after all, and otherwise fail the attempt.
-            match result.as_ref().err().and_then(TaskError::decline) {
-                Some(_) if Box::pin(compat::declines::are_known(cx.client())).await => result,
-                Some(true) => Box::pin(self.attempt(cx, &payload, false)).await,
-                Some(false) => {
-                    result.map_err(|error| TaskError::retry(error.message()).with_output(error.into_output()))
-                }
-                None => result,
-            }
-        }
-        .boxed()
+        async move { self.attempt(cx, &payload, cx.may_pass_on).await }.boxed()
     }
 }
 

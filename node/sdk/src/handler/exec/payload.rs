@@ -11,8 +11,7 @@ use crate::handler::word::Word;
 
 /// An [`Exec`](super::Exec) whose arguments may be any bytes, with further fields for schedules and files.
 ///
-/// A node refuses fields that it does not know. The fields from `preferred_folder` on need at least cluster version 5.
-/// In the names of fields, `folder` means directory.
+/// A node refuses fields that it does not know. In the names of fields, `folder` means directory.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,30 +46,28 @@ pub struct ExecPayload {
     /// The name of the crontab that the command was imported from. It is empty for a crontab without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
-    /// True if the result should contain only the last lines of stdout when the whole stdout is stored in a file. Needs
-    /// cluster version 8.
+    /// True if the result should contain only the last lines of stdout when the whole stdout is stored in a file.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub short_result: bool,
-    /// True if the node also keeps a log of each stream, for a client that prints them live. Needs cluster version 9.
+    /// True if the node also keeps a log of each stream, for a client that prints them live.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub split_log: bool,
     /// The path of `folder` or `preferred_folder` with its symbolic links resolved, for nodes that lack the links.
-    /// Needs cluster version 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub real_folder: Option<Word>,
-    /// Paths without which a node declines the attempt. Needs cluster version 10.
+    /// Paths without which a node declines the attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs_paths: Vec<Word>,
-    /// Files that are removed if the program is stopped after it has changed them. Needs cluster version 10.
+    /// Files that are removed if the program is stopped after it has changed them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<Word>,
-    /// The hashes of the uploads that are unpacked into a private working directory. Needs cluster version 10.
+    /// The hashes of the uploads that are unpacked into a private working directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub send: Vec<String>,
-    /// The paths in that directory that are stored when the program has succeeded. Needs cluster version 10.
+    /// The paths in that directory that are stored when the program has succeeded.
     #[serde(rename = "return", default, skip_serializing_if = "Vec::is_empty")]
     pub returned: Vec<Word>,
-    /// The name of each upload in `send`, or nothing if the client has not named them. Needs cluster version 11.
+    /// The name of each upload in `send`, or nothing if the client has not named them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub send_names: Vec<SentName>,
 }

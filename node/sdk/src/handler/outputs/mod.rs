@@ -2,7 +2,7 @@
 //!
 //! Suppose that a command prints more than fits into its result. The node then writes the whole stream to a file, and
 //! the result names the node, the file's length and its hash. The result also contains the end of the stream and a
-//! `cut` field, so an older client that knows nothing of files sees a truncated output.
+//! `cut` field, so a client that does not read the file sees a truncated output.
 //!
 //! # Invariants
 //!

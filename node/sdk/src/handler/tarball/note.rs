@@ -5,8 +5,7 @@
 //! for a link target, which readers ignore in a regular file or a directory. A pax header would add 1 KiB to each file.
 //!
 //! An archive can also say that it replaces a file or directory from an earlier archive, instead of being merged with
-//! it. The replaced path is stored as a comment in a global pax header. Nodes before release 0.11.0 refuse such a
-//! header, so they never merge an archive that was meant to replace.
+//! it. The replaced path is stored as a comment in a global pax header.
 
 use std::ffi::OsString;
 use std::io;

@@ -81,7 +81,7 @@ impl PackList {
     }
 
     /// Makes the archive replace `name` as a whole: whatever an earlier archive has put there is removed before this
-    /// one is unpacked. Needs cluster version 11.
+    /// one is unpacked.
     #[must_use]
     pub fn replacing(self, name: &Path) -> Self {
         Self { replaced: Some(name.to_owned()), ..self }

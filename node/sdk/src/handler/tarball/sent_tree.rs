@@ -5,7 +5,7 @@
 //! the returned files, it can tell that they were made from an older source. A *tree* is one sent file or directory.
 //! It is described by one *stamp* for each file and directory in it, which is a hash of that entry's path and state.
 //!
-//! The list is JSON after the end of the archive, where tar and the clients of release 0.10.0 do not read.
+//! The list is JSON after the end of the archive, where tar does not read.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read};
@@ -146,7 +146,7 @@ pub(super) fn trailer(trees: &[SentTree]) -> io::Result<Vec<u8>> {
     Ok(blocks)
 }
 
-/// Reads the rest of an archive after its last entry. An archive from a node of release 0.10.0 lists nothing.
+/// Reads the rest of an archive after its last entry. An archive that release 0.10.0 has stored lists nothing.
 pub(super) fn read_trailer(rest: impl Read) -> io::Result<Vec<SentTree>> {
     let mut text = Vec::new();
     rest.take(TRAILER_MAX).read_to_end(&mut text)?;

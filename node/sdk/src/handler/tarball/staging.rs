@@ -84,7 +84,7 @@ pub struct StagedFile {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum SentVersion {
-    /// The archive does not say, because it comes from a node of release 0.10.0.
+    /// The archive does not say, because release 0.10.0 has stored it.
     Unknown,
     /// The command has created the file.
     NotSent,

@@ -33,7 +33,7 @@ pub struct AttemptSpan {}
 
 impl AttemptSpan {
     /// Returns the empty span.
-    pub async fn begin(_: &Client, _: &RunOrder) -> Self {
+    pub fn begin(_: &RunOrder) -> Self {
         Self {}
     }
 

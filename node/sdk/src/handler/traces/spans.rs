@@ -20,7 +20,6 @@ use protocol::state::{Outcome, Submitted, TaskDefinition, TaskState};
 use protocol::worker::RunOrder;
 
 use crate::client::{Client, ClientInternals as _};
-use crate::compat;
 use crate::error::Error;
 
 /// Runs `work` as a part of the caller's trace. An invalid `traceparent` is ignored.
@@ -59,9 +58,9 @@ pub struct AttemptSpan(Option<(TaskId, Context)>);
 
 impl AttemptSpan {
     /// Begins the span.
-    pub async fn begin(client: &Client, run: &RunOrder) -> Self {
+    pub fn begin(run: &RunOrder) -> Self {
         let (grant, id) = (&run.grant, run.grant.attempt.task);
-        let Some(parent) = compat::traces::read_trace(client, run).await else { return Self(None) };
+        let Some(parent) = run.options.trace.clone() else { return Self(None) };
         let submission = Span { parent, state: run.options.trace_state.clone() };
         let attributes = [
             task_attribute(id),

@@ -63,12 +63,11 @@ pub fn place_names(group: &WorkerGroup, name: impl Fn(&WorkerExample) -> String)
 }
 
 impl ExplanationFacts {
-    /// Asks the cluster why the task waits, and stores the reasons in `answer`. That stays empty if the cluster is too
-    /// old, the master does not respond, or the task has stopped waiting.
+    /// Asks the cluster why the task waits, and stores the reasons in `answer`. That stays empty if the master does not
+    /// respond, or the task has stopped waiting.
     pub(super) async fn read_answer(&mut self, client: &Client) -> Result<(), Error> {
-        match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![self.task.id])).await {
-            Ok(Some(mut waits)) => self.answer = waits.pop(),
-            Ok(None) => self.needs_upgrade = true,
+        match client.read_as::<Vec<TaskWait>>(Query::Waits(vec![self.task.id])).await {
+            Ok(mut waits) => self.answer = waits.pop(),
             Err(Error::Busy | Error::NoQuorum { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -133,7 +132,7 @@ impl ExplanationFacts {
 
     /// Returns what the task requires of a worker.
     fn requirements(&self) -> Requirements {
-        let labels = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
+        let labels = self.details.definition.spec.needs.clone();
         Requirements {
             resources: self.named_resources().rounded(),
             ..Requirements::new(self.task.kind.clone(), labels, false)
@@ -142,7 +141,7 @@ impl ExplanationFacts {
 
     /// Returns the resources that the task has requested, before they are rounded.
     fn named_resources(&self) -> Resources {
-        self.details.as_ref().map(|known| known.definition.options.resources.clone()).unwrap_or_default()
+        self.details.definition.options.resources.clone()
     }
 
     /// Says why no worker takes the task until an operator acts.
@@ -183,12 +182,7 @@ impl ExplanationFacts {
         if is_from_master {
             reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
         } else {
-            let note = if self.needs_upgrade {
-                "for details, finish the upgrade of the cluster"
-            } else {
-                "no master has given details"
-            };
-            reason(ReasonCode::NoSlot, format!("it waits for its turn on {names}; {note}"))
+            reason(ReasonCode::NoSlot, format!("it waits for its turn on {names}; no master has given details"))
         }
     }
 

@@ -5,7 +5,7 @@
 //! turn them into sentences, each of which is a `Reason`.
 //!
 //! The methods belong to `ExplanationFacts`. Its field `task` has the state and the history of the explained task, and
-//! `details` has its further data, if available. A task *sleeps* while it waits at a step without a running attempt,
+//! `details` has its further data. A task *sleeps* while it waits at a step without a running attempt,
 //! for example for a timer, a signal or its children. A `one_per` key is a concurrency key: of all tasks with that key,
 //! only one runs at a time.
 
@@ -55,12 +55,11 @@ pub(super) struct FailedUndo {
 impl ExplanationFacts {
     /// Reads the facts about steps. A task without steps needs no request.
     pub(super) async fn read_steps(&mut self, client: &Client) -> Result<(), Error> {
-        let is_closing = self.details.as_ref().is_some_and(|details| details.is_closing);
         let lacks_result = self.task.state.is_final() && !matches!(self.task.state, TaskState::Done { .. });
-        if (is_closing || lacks_result) && self.details.as_ref().is_some_and(|details| details.steps > 0) {
+        if (self.details.is_closing || lacks_result) && self.details.steps > 0 {
             let steps = steps_without_values(client, self.task.id).await?;
             self.steps.failed_undos = failed_undos(client, self.task.id, &steps).await?;
-            if is_closing {
+            if self.details.is_closing {
                 self.steps.closing = steps;
             }
         }
@@ -80,7 +79,7 @@ impl ExplanationFacts {
     /// Finds out which of the tasks ahead of this one are closing or sleeping. The tasks ahead are its dependencies
     /// (`plan.after`) and the holder of its `one_per` key.
     pub(super) async fn read_tasks_ahead(&mut self, client: &Client) -> Result<(), Error> {
-        let Some(details) = &self.details else { return Ok(()) };
+        let details = &self.details;
         let earlier = details.plan.iter().flat_map(|plan| &plan.after).copied().take(NAMED_MAX);
         let holder = details.limit_wait.as_ref().and_then(|wait| wait.running);
         let ahead: Vec<TaskId> = earlier.chain(holder).collect();
@@ -136,7 +135,7 @@ impl ExplanationFacts {
         };
 
         // Add the other waits, the unused signals, and a deadline that comes before the end of the wait.
-        let details = self.details.as_ref()?;
+        let details = &self.details;
         if !details.also_awaited.is_empty() {
             text.push_str(&format!("; it also waits for {}", listed(&details.also_awaited)));
         }
@@ -154,7 +153,7 @@ impl ExplanationFacts {
     /// Returns two reasons if the task is paused: the cause, and the remedy. `not_before` is the earliest time of its
     /// next attempt.
     pub(super) fn paused(&self, not_before: ClusterTime) -> Vec<Reason> {
-        let Some(details) = &self.details else { return Vec::new() };
+        let details = &self.details;
         let Some(pause) = &details.pause else { return Vec::new() };
         let next = if details.needs_resume {
             "it waits to be resumed".to_owned()
@@ -174,8 +173,8 @@ impl ExplanationFacts {
 
     /// Returns the work that remains after the end of the task, if there is any.
     pub(super) fn closing(&self) -> Option<Reason> {
-        let details = self.details.as_ref().filter(|details| details.is_closing)?;
-        Some(reason(ReasonCode::After, format!("it is still closing: {}", self.remaining_work(details))))
+        let text = || format!("it is still closing: {}", self.remaining_work(&self.details));
+        self.details.is_closing.then(|| reason(ReasonCode::After, text()))
     }
 
     /// Returns a reason for each step whose undo task has ended without a result.
@@ -197,7 +196,7 @@ impl ExplanationFacts {
     /// Returns a reason if the task is dead and has queued signals that only a replay can receive, but has not been
     /// replayed yet.
     pub(super) fn stranded_signals(&self) -> Option<Reason> {
-        let details = self.details.as_ref().filter(|details| details.queued_signals > 0 && details.stage.is_dead())?;
+        let details = Some(&self.details).filter(|details| details.queued_signals > 0 && details.stage.is_dead())?;
         let (signals, id) = (counted(details.queued_signals, "queued signal"), self.task.id);
         let text = format!(
             "it has {signals} that only its replay can receive; run `tenure task replay {id}` when no other task with \
@@ -249,7 +248,7 @@ impl ExplanationFacts {
     }
 
     fn awaited_step(&self) -> Option<&StepRecord> {
-        self.details.as_ref()?.awaited_step.as_deref()
+        self.details.awaited_step.as_deref()
     }
 
     /// Returns a step of a closing task that has started children and has no outcome yet.

@@ -47,11 +47,10 @@ fn facts(
     let pauses = PauseView::default();
     ExplanationFacts {
         task,
-        details: Some(details),
+        details,
         pauses,
         nodes,
         answer: None,
-        needs_upgrade: false,
         steps: StepFacts::default(),
         now: NOW,
         names,
@@ -111,12 +110,6 @@ fn a_task_waits_for_a_node_that_can_run_it() {
 }
 
 #[test]
-fn an_old_cluster_gives_details_after_its_upgrade() {
-    let facts = ExplanationFacts { needs_upgrade: true, ..facts(pending(), vec![node(1, &[])], &[], Vec::new()) };
-    check(&facts, &[("no-slot", "it waits for its turn on n1; for details, finish the upgrade of the cluster")]);
-}
-
-#[test]
 fn an_outside_worker_is_named_instead_of_its_node() {
     let history = vec![
         assigned(1, 1),
@@ -127,7 +120,7 @@ fn an_outside_worker_is_named_instead_of_its_node() {
     ];
     let mut facts = facts(pending(), vec![node(1, &[])], &[], history);
     let runner = |id, name: &str| Runner { worker: NodeId(id), name: name.into(), via: NodeId(1) };
-    facts.details.as_mut().unwrap().runners = vec![(1, runner(8, "left")), (2, runner(9, "right"))];
+    facts.details.runners = vec![(1, runner(8, "left")), (2, runner(9, "right"))];
     let expected = [
         ("failed", "attempt 1 failed on left: no space; attempt 2 went to right"),
         ("session-ended", "right did not renew its session, or restarted, during attempt 2; attempt 3 went to n1"),
@@ -172,7 +165,7 @@ fn each_refusal_of_the_master_has_a_sentence_and_a_word() {
         (unknown("999"), "other", "no-slot", "it cannot start on n1 now, for a reason"),
     ] {
         let mut facts = answered(vec![group(Unfit::LABEL, 2), group(unfit, 1)]);
-        facts.details.as_mut().unwrap().definition.options.resources.cpus = 2;
+        facts.details.definition.options.resources.cpus = 2;
         let reasons = facts.reasons();
         assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
         assert_eq!(facts.placement().unwrap().workers[0].reason, word);
@@ -204,13 +197,12 @@ fn a_task_waits_for_the_time_of_its_next_attempt() {
 fn a_task_waits_for_its_start_and_for_other_tasks() {
     let mut facts = beside_free_slot(pending(), Vec::new());
     let (start, after) = (Some(NOW + Duration::from_millis(89_500)), (1..8).map(TaskId).collect());
-    facts.details.as_mut().unwrap().plan = Some(PlanView { start, after, ..PlanView::default() });
+    facts.details.plan = Some(PlanView { start, after, ..PlanView::default() });
     let after = "it waits for the result of t1, t2, t3, t4, t5, 2 more";
     check(&facts, &[("start-time", "it starts in 1m 30s at the earliest"), ("after", after)]);
-    facts.details.as_mut().unwrap().plan =
-        Some(PlanView { after: vec![TaskId(1)], any_end: true, ..PlanView::default() });
+    facts.details.plan = Some(PlanView { after: vec![TaskId(1)], any_end: true, ..PlanView::default() });
     check(&facts, &[("after", "it waits for the end of t1")]);
-    facts.details.as_mut().unwrap().plan = Some(PlanView { start: Some(NOW), ..PlanView::default() });
+    facts.details.plan = Some(PlanView { start: Some(NOW), ..PlanView::default() });
     assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Soon);
 }
 
@@ -229,20 +221,20 @@ fn a_task_waits_for_its_limits() {
     let rate = Some(Rate { starts: 100, per: Duration::from_secs(60) });
     let mailer = limit("mailer", Limit { at_once: None, rate }, 1, 100);
     let wait = LimitWait { limits: vec![ceph, mailer], one_per: Some("customer-17".into()), running: Some(TaskId(5)) };
-    facts.details.as_mut().unwrap().limit_wait = Some(wait.clone());
+    facts.details.limit_wait = Some(wait.clone());
     let key = "t5 runs for `customer-17`, and only one task per key may run at a time";
     let mailer = "limit `mailer`: 100 of 100 starts in 60s are used; more follow in 12.0s";
     check(&facts, &[("limit", key), ("limit", "limit `ceph`: 5 of 5 running"), ("limit", mailer)]);
     let mut limits = wait.limits;
     limits.truncate(1);
     limits[0].taken = 4;
-    facts.details.as_mut().unwrap().limit_wait = Some(LimitWait { limits, ..LimitWait::default() });
+    facts.details.limit_wait = Some(LimitWait { limits, ..LimitWait::default() });
     check(&facts, &[("limit", "other tasks are ahead of it in the queue for `ceph`")]);
-    facts.details.as_mut().unwrap().job_limit = Some(2);
+    facts.details.job_limit = Some(2);
     check(&facts, &[("limit", "its job has reached its limit of 2 tasks at a time")]);
-    facts.details.as_mut().unwrap().awaited_jobs.insert("first".to_owned());
+    facts.details.awaited_jobs.insert("first".to_owned());
     check(&facts, &[("after", "its job waits for the job `first`")]);
-    facts.details.as_mut().unwrap().is_job_paused = true;
+    facts.details.is_job_paused = true;
     check(&facts, &[("paused", "its job is paused; use `tenure job resume NAME`")]);
 }
 
@@ -250,7 +242,7 @@ fn a_task_waits_for_its_limits() {
 fn a_task_names_the_closing_one_that_keeps_its_key() {
     let mut facts = beside_free_slot(pending(), Vec::new());
     let wait = LimitWait { one_per: Some("db".into()), running: Some(TaskId(5)), ..LimitWait::default() };
-    facts.details.as_mut().unwrap().limit_wait = Some(wait);
+    facts.details.limit_wait = Some(wait);
     facts.steps.closing_ahead.insert(TaskId(5));
     let key = "t5 keeps `db`, and only one task per key may run at a time";
     check(&facts, &[("limit", key), ("after", "t5 has ended, but is still closing; see `tenure explain t5`")]);
@@ -341,7 +333,7 @@ fn a_task_that_runs_or_has_ended_does_not_wait() {
     }
     let mut facts = facts(failed, Vec::new(), &[], vec![assigned(1, 1), line(1, HistoryEvent::Failed("no".into()))]);
     assert!(facts.explanation().reasons[0].text.ends_with("; the failure is permanent, so no retry follows"));
-    facts.details.as_mut().unwrap().failures = 4;
+    facts.details.failures = 4;
     assert!(facts.explanation().reasons[0].text.ends_with("; it has used 3 of 3 retries"));
 }
 
@@ -397,7 +389,7 @@ fn the_missing_amount_is_named() {
         (size(8, 16), "no-label", "offers cpus=8 memory=16GiB together"),
         (size(1, 30), "no-slot", "so no worker has free memory=30GiB (the most is 28GiB)"),
     ] {
-        facts.details.as_mut().unwrap().definition.options.resources = asked;
+        facts.details.definition.options.resources = asked;
         let reasons = facts.reasons();
         assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
     }
@@ -407,7 +399,7 @@ fn the_missing_amount_is_named() {
 fn sleeper(step: StepRecord) -> ExplanationFacts {
     let history = vec![assigned(1, 1), line(1, HistoryEvent::Failed("no space".into())), assigned(2, 2)];
     let mut facts = facts(pending(), Vec::new(), &[], history);
-    facts.details.as_mut().unwrap().awaited_step = Some(Box::new(step));
+    facts.details.awaited_step = Some(Box::new(step));
     facts
 }
 
@@ -442,7 +434,7 @@ fn a_sleeper_waits_for_its_time_and_not_for_a_worker() {
     check(&facts, &[("later", text), ("paused", "kind resize is paused")]);
     for (seconds, end) in [(60, "; the task fails at its deadline, in 1m"), (6_000, "")] {
         let deadline = Some(NOW + Duration::from_secs(seconds));
-        facts.details.as_mut().unwrap().plan = Some(PlanView { deadline, ..PlanView::default() });
+        facts.details.plan = Some(PlanView { deadline, ..PlanView::default() });
         assert_eq!(facts.reasons()[0].text, format!("{text}{end}"));
     }
 }
@@ -459,7 +451,7 @@ fn the_command_for_a_signal_has_only_a_harmless_name() {
 #[test]
 fn a_sleeper_counts_the_signals_that_no_wait_takes() {
     let mut facts = sleeper(timed("approval", StepKind::Signal));
-    facts.details.as_mut().unwrap().queued_signals = 2;
+    facts.details.queued_signals = 2;
     assert!(facts.reasons()[0].text.contains("it has 2 queued signals that no open wait takes"));
 }
 
@@ -479,13 +471,13 @@ fn a_pause_has_its_cause_and_its_remedy() {
                   resume t42` tries immediately, and its options set a step, the input or the result";
     for (step, cause) in [("pay", "it is paused at the step `pay`: no number"), ("", "it is paused: no number")] {
         let Suspension::Pause(pause) = Suspension::pause(step, "no number") else { panic!("it is a pause") };
-        facts.details.as_mut().unwrap().pause = Some(Box::new(pause));
+        facts.details.pause = Some(Box::new(pause));
         check(&facts, &[("paused", cause), ("paused", remedy)]);
     }
     facts.task.state = pending();
     let reasons = facts.reasons();
     assert!(!reasons[1].text.contains("again in") && reasons[2].code == ReasonCode::Soon, "{reasons:?}");
-    facts.details.as_mut().unwrap().needs_resume = true;
+    facts.details.needs_resume = true;
     assert!(!facts.reasons()[1].text.contains("tries again"));
 }
 
@@ -509,7 +501,7 @@ fn a_wake_is_no_retry() {
 fn a_closing_task_names_its_children_and_then_its_undo_task() {
     let cancelled = TaskState::Cancelled { reason: "its parent has ended".into(), at: NOW };
     let mut facts = facts(cancelled, Vec::new(), &[], Vec::new());
-    let details = facts.details.as_mut().unwrap();
+    let details = &mut facts.details;
     (details.is_closing, details.definition.options.is_child) = (true, true);
     let expect = |facts: &ExplanationFacts, work: &str| {
         let closing = format!("it is still closing: {work}");

@@ -194,9 +194,9 @@ pub fn informed(handler: Arc<dyn RawHandler>, kind: &str, notice: &FailureNotice
 /// without these details.
 async fn failed_task(cx: &TaskCx, part: TaskPart) -> Option<TaskDetails> {
     loop {
-        match cx.client().read_if_known::<Vec<Option<TaskDetails>>>(Query::FailedTask { hook: cx.task(), part }).await {
+        match cx.client().read_as::<Vec<Option<TaskDetails>>>(Query::FailedTask { hook: cx.task(), part }).await {
             Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
-            found => return found.ok().flatten()?.pop().flatten(),
+            found => return found.ok()?.pop().flatten(),
         }
     }
 }

@@ -18,7 +18,6 @@ use protocol::{JobId, TaskId};
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _, polling};
-use crate::compat;
 use crate::error::Error;
 use crate::job_refusal::JobRefusal;
 use crate::tasks::submission;
@@ -80,7 +79,7 @@ impl JobCalls {
 
     /// Adds members from the number `first` on. Inside a task, they are its children.
     pub async fn add(&self, first: u64, mut tasks: Vec<JobTask>) -> Result<JobView, Error> {
-        let parent = submission::submitting_attempt(&self.client, &tasks, JobTask::size).await?;
+        let parent = submission::submitting_attempt(&self.client, &tasks, JobTask::size);
         tasks.iter_mut().for_each(|task| task.definition.options.parent = parent);
         self.change(JobAction::Add { first, tasks }).await
     }
@@ -135,8 +134,6 @@ impl JobCalls {
             uploads: retry.uploads,
         } = wanted.clone();
         retry.after = after;
-        // Adapts the request to the cluster's version.
-        let retry = compat::replays::adapted(&self.client, retry).await?;
         Ok(self.write(JobAction::Retry(Box::new(retry))).await?.try_into()?)
     }
 

@@ -121,7 +121,7 @@ async fn write(
     // With `sequence`, the cluster creates a new key whose name depends on the revision of the write.
     let put = Put { expect, owner, ttl, sequence: query.seq, ..Put::new(&key, checked_value(bytes?)?) };
     let client = state.client(&headers);
-    let idempotency_key = IdempotencyKey::from_request(&state, &client, &headers).await?;
+    let idempotency_key = IdempotencyKey::from_request(&headers)?;
     if idempotency_key.is_none() && expect == Expect::Any && !query.seq {
         let (revision, is_new) = state.put_unconditionally(&client, &put).await?;
         return Ok(written_response(&key, revision, is_new));
@@ -137,8 +137,7 @@ async fn write(
 async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> HandlerResult<CustomResponse<WrittenKey>> {
     let delete = IdempotentWrite::Delete(Delete { key: key.clone(), expect: precondition(&headers)? });
     let client = state.client(&headers);
-    let result =
-        idempotency::execute(&client, IdempotencyKey::from_request(&state, &client, &headers).await?, delete).await?;
+    let result = idempotency::execute(&client, IdempotencyKey::from_request(&headers)?, delete).await?;
     let response = state.answer(ready(result)).await.map_err(|error| with_key_name(&key, error))?;
     Ok(written_response(&key, revision_of(response)?, false))
 }

@@ -45,7 +45,7 @@ pub(super) async fn run(
         or_else: request.or_else.into_iter().map(step).collect::<Result<_, _>>()?,
     };
     let client = state.client(&headers);
-    let key = IdempotencyKey::from_request(&state, &client, &headers).await?;
+    let key = IdempotencyKey::from_request(&headers)?;
     let response = idempotency::execute(&client, key, IdempotentWrite::Transact(transaction)).await?;
     let done: Transacted = state.answer(std::future::ready(response)).await?.try_into().map_err(Error::from)?;
     let results: Vec<_> = done.results.into_iter().map(result).collect();

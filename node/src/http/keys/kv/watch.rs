@@ -33,7 +33,6 @@ use sdk::keys::kv::{Page, Told, WatchEvent};
 use tokio::time::Instant;
 
 use super::{document, number};
-use crate::compat::answers_changes_immediately;
 use crate::http::HttpState;
 use crate::http::cluster::status::not_running;
 use crate::http::server::routes::{HandlerResult, json};
@@ -151,8 +150,8 @@ async fn long_poll(
     headers: &HeaderMap,
 ) -> HandlerResult {
     let client = state.client(headers);
-    // A request that does not wait needs only one query, if the cluster is new enough to answer it immediately.
-    if wait.is_zero() && !stale::is_requested(headers) && state.answer(answers_changes_immediately(&client)).await? {
+    // A request that does not wait needs only one query.
+    if wait.is_zero() && !stale::is_requested(headers) {
         let Changes { changes, next } = state.answer(client.changes_so_far(prefix, next)).await?;
         return Ok(json(&KeyChanges { schema: Schema, changes: changes.iter().map(change).collect(), next: next.0 }));
     }

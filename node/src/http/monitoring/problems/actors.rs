@@ -13,13 +13,9 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::report::{ProblemReport, critical_if, warning};
-use crate::compat;
 
 /// Checks all singletons and all kinds of durable actor, and adds their problems to the report.
 pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), Error> {
-    if !compat::has_actors(client).await? {
-        return Ok(());
-    }
     let mut page = client.singletons("", u32::MAX).await?;
     while let Some(last) = page.last() {
         for singleton in &page {

@@ -16,7 +16,7 @@ use super::report::{ProblemReport, critical_if, warning};
 /// Reports a stalled archive and lost results. `capacities` has the usage of the cluster's limits. A stall is critical
 /// if the quota for data or tasks is exhausted.
 pub(super) async fn check(client: &Client, capacities: &[Capacity], report: &ProblemReport) -> Result<(), Error> {
-    let Some(archive) = client.read_if_known::<ArchiveStats>(Query::Archive).await? else { return Ok(()) };
+    let archive: ArchiveStats = client.read_as(Query::Archive).await?;
     if let Some(waited) = archive.stalled_for {
         report.add(stalled(waited, capacities.iter().any(is_filled_by_finished_tasks)));
     }

@@ -17,16 +17,7 @@ use super::archive;
 use super::report::{ProblemReport, critical_if, warning};
 
 pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), Error> {
-    // An older cluster does not know this query. Its capacities are then derived from `room`, the quota and its usage.
-    let capacities: Vec<Capacity> = if let Some(capacities) = client.read_if_known(Query::Capacities).await? {
-        capacities
-    } else {
-        let room = client.quota().await?;
-        if room.taken >= room.quota.0 / 2 {
-            report.unchecked("shares of the quota", "some nodes run an earlier release");
-        }
-        Capacity::of_room(room)
-    };
+    let capacities: Vec<Capacity> = client.read_as(Query::Capacities).await?;
     let severity_of = |resource| capacities.iter().find(|other| other.resource == resource).and_then(severity);
     let is_worth_reporting = |capacity: &&Capacity| match capacity.resource {
         // The backlog is a part of all tasks, so a problem of the same severity about the backlog already covers this

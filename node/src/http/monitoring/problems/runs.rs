@@ -24,8 +24,8 @@ pub(super) async fn failures(client: &Client, report: &ProblemReport) -> Result<
         failed_run(schedule).into_iter().chain(hook).for_each(|problem| report.add(problem));
     }
     survey.failed_job_hooks.iter().for_each(|(name, task)| report.add(failed_hook("job", name, *task)));
-    let of_tasks = client.read_if_known::<Vec<FailedHooks>>(Query::FailedHooks { prefix: String::new() }).await?;
-    of_tasks.iter().flatten().for_each(|hooks| report.add(failed_hooks(hooks)));
+    let of_tasks = client.read_as::<Vec<FailedHooks>>(Query::FailedHooks { prefix: String::new() }).await?;
+    of_tasks.iter().for_each(|hooks| report.add(failed_hooks(hooks)));
     Ok(())
 }
 

@@ -15,7 +15,7 @@ pub(super) async fn check(
     client: &Client,
     report: &ProblemReport,
 ) -> Result<(), Error> {
-    let voters = client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes).await?.unwrap_or_default();
+    let voters: Vec<WorkerView> = client.read_as(Query::VoterNodes).await?;
     let zones: Vec<&str> = voters.iter().filter_map(|voter| voter.offer.zone()).collect();
     // A majority in one zone is a problem only if the cluster has a node in another zone.
     if let Some((zone, voters_in_zone)) = majority_zone(&zones, voter_count)

@@ -23,10 +23,7 @@ use super::report::{ProblemReport, critical_if, warning};
 pub(super) const NAME: &str = "tasks in a deadlock or a pause, and revoked shards";
 
 pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), Error> {
-    let Some(stalls) = client.read_if_known::<Stalls>(Query::Stalls { prefix: String::new() }).await? else {
-        report.unchecked(NAME, "some nodes run an earlier release");
-        return Ok(());
-    };
+    let stalls: Stalls = client.read_as(Query::Stalls { prefix: String::new() }).await?;
     // The response has a size limit, and has left some stalls out.
     if stalls.is_cut {
         report.unchecked(NAME, "there are too many to look at all");
@@ -36,7 +33,7 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
     problems.for_each(|problem| report.add(critical_if(true, problem)));
     stalls.actors.iter().for_each(|actor| report.add(super::actors::stuck(actor)));
     let query = Query::UndeliveredSignals { prefix: String::new() };
-    let kinds = client.read_if_known::<Vec<UndeliveredSignals>>(query).await?.unwrap_or_default();
+    let kinds: Vec<UndeliveredSignals> = client.read_as(query).await?;
     if kinds.is_empty() {
         return Ok(());
     }

@@ -72,14 +72,9 @@ pub(super) async fn stuck(
 }
 
 /// Returns the survey, the state's summary of what the waiting tasks require and which schedules skip. Reports if it is
-/// incomplete. For an older cluster, it is empty and incomplete.
+/// incomplete.
 async fn survey(client: &Client, report: &ProblemReport) -> Result<Survey, Error> {
-    let Some(survey) = client.read_if_known::<Survey>(Query::Survey { prefix: String::new() }).await? else {
-        report.unchecked(SURVEY_CHECKS, "some nodes run an earlier release");
-        let mut empty = Survey::default();
-        empty.is_cut = true;
-        return Ok(empty);
-    };
+    let survey: Survey = client.read_as(Query::Survey { prefix: String::new() }).await?;
     if survey.is_cut {
         report.unchecked(SURVEY_CHECKS, "there are too many to look at all");
     }

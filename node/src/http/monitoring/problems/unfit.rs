@@ -45,10 +45,8 @@ pub(super) async fn tasks(
     workers: &WorkersByKind<'_>,
     report: &ProblemReport,
 ) -> Result<(), Error> {
-    let with_resources: ResourceDemands =
-        client.read_if_known(Query::ResourceDemands { prefix: String::new() }).await?.unwrap_or_default();
-    let later: LaterDemands =
-        client.read_if_known(Query::LaterDemands { prefix: String::new() }).await?.unwrap_or_default();
+    let with_resources: ResourceDemands = client.read_as(Query::ResourceDemands { prefix: String::new() }).await?;
+    let later: LaterDemands = client.read_as(Query::LaterDemands { prefix: String::new() }).await?;
     for (what, is_cut) in [("resources of tasks", with_resources.is_cut), ("tasks that are not due", later.is_cut)] {
         if is_cut {
             report.unchecked(what, "there are too many to look at all");
@@ -112,7 +110,7 @@ async fn ask_master(master: Option<&Client>, due: &[(Demand, Resources)]) -> Opt
     }
     // The map is sorted by task id, so the oldest tasks come first.
     let oldest = indexes.keys().copied().take(TaskWait::MAX_TASKS).collect();
-    let waits: Vec<TaskWait> = master.read_if_known(Query::Waits(oldest)).await.ok()??;
+    let waits: Vec<TaskWait> = master.read_as(Query::Waits(oldest)).await.ok()?;
     Some(waits.into_iter().filter_map(|wait| Some((*indexes.get(&wait.task)?, wait))).collect_tree())
 }
 

@@ -86,7 +86,7 @@ async fn erase_work(client: &Client, tasks: BTreeSet<TaskId>, key: Option<String
         // With an empty request, `job erase` learns if the cluster can erase before it removes the job.
         client.write(Operation::Erase(Vec::new())).await?;
     }
-    let mut erasure = ErasureProgress::new(client, RelatedSearch::new(client).await?);
+    let mut erasure = ErasureProgress::new(client, RelatedSearch::new(client));
     if let Some(key) = key {
         erasure.erase_key(&key).await?;
     }
@@ -182,10 +182,8 @@ impl<'a> ErasureProgress<'a> {
         (answer.related, answer.kept_related) = (self.related, id_strings(&self.kept_related));
         answer.replays = id_strings(&self.replays);
         answer.gaps = self.search.gaps.iter().copied().map(HistoryGap::from).collect();
-        // `lacks_sources` means that the cluster is too old to record which task has caused another one.
-        let before_upgrade = self.search.lacks_sources.then_some(REMAINS_BEFORE_UPGRADE);
         let outside_prefix = (!admission::name_prefix().is_empty()).then_some(REMAINS_OUTSIDE_PREFIX);
-        answer.remains = before_upgrade.into_iter().chain(outside_prefix).chain(REMAINS).map(str::to_owned).collect();
+        answer.remains = outside_prefix.into_iter().chain(REMAINS).map(str::to_owned).collect();
         answer
     }
 }
@@ -230,12 +228,9 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two erasures of the same related tasks.
 const DETACH_PAUSE: Duration = Duration::from_millis(100);
 
-const REMAINS_BEFORE_UPGRADE: &str =
-    "the children, hooks and undo tasks of the erased tasks, because not all nodes are upgraded";
-
 const REMAINS_OUTSIDE_PREFIX: &str = "related tasks whose task types lie outside the prefix of the token";
 
-/// The data that no erasure removes. The response lists it, after the two strings above if they apply.
+/// The data that no erasure removes. The response lists it, after the string above if that applies.
 const REMAINS: [&str; 9] = [
     "other runs of a task that was named by its id, and the keys and independent tasks that a task has created",
     "the last error in the report about a failing worker, until that report ends",

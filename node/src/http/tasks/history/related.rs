@@ -30,8 +30,6 @@ pub(super) struct RelatedSearch<'a> {
     client: &'a Client,
     /// The gaps in which the history may lack a wanted task whose files still exist.
     pub(super) gaps: Vec<HistoryGap>,
-    /// True if the cluster is too old to know the sources of tasks.
-    pub(super) lacks_sources: bool,
 }
 
 /// The tasks that derive from some named tasks, directly or indirectly.
@@ -57,9 +55,8 @@ struct RelatedTask {
 type FoundTasks = BTreeMap<TaskId, RelatedTask>;
 
 impl<'a> RelatedSearch<'a> {
-    pub(super) async fn new(client: &'a Client) -> Result<Self, Error> {
-        let lacks_sources = !sdk::compat::search::knows_sources(client).await?;
-        Ok(Self { client, gaps: Vec::new(), lacks_sources })
+    pub(super) fn new(client: &'a Client) -> Self {
+        Self { client, gaps: Vec::new() }
     }
 
     /// Returns all tasks that were submitted with a key, and their replays.
@@ -75,9 +72,6 @@ impl<'a> RelatedSearch<'a> {
     /// Returns the tasks that derive from these, one generation after the other.
     pub(super) async fn related_to(&mut self, named: &BTreeSet<TaskId>) -> Result<Related, Error> {
         let mut related = Related::default();
-        if self.lacks_sources {
-            return Ok(related);
-        }
         let mut sources = self.possible_sources(named).await?;
         while !sources.is_empty() {
             let mut next = Vec::new();
@@ -160,9 +154,6 @@ impl<'a> RelatedSearch<'a> {
 
     /// Searches the task records in the replicated state.
     async fn find_records(&self, search: &TaskSearch) -> Result<FoundTasks, Error> {
-        if self.lacks_sources {
-            return Ok(FoundTasks::new());
-        }
         let mut tasks = Vec::new();
         // A derived task has a greater id than its source, so the search can start after the first source.
         let mut after = Some(search.sources.first().copied().unwrap_or_default());

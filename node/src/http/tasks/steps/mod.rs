@@ -93,17 +93,15 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
     Ok(answer)
 }
 
-/// Returns a page of steps. If the cluster supports cursors, also returns the next cursor, and true if the page leaves
-/// out steps that the client already knows.
+/// Returns a page of steps. With `since`, also returns the next cursor, and true if the page leaves out steps that the
+/// client already knows.
 async fn read_steps(
     client: &Client,
     query: StepQuery,
     since: Option<StepCursor>,
 ) -> Result<(StepPage, Option<(StepCursor, bool)>), Error> {
-    // `read_if_known` returns `None` if the cluster is too old for cursors. The plain query below is used then.
-    if let Some(known) = since
-        && let Some(new) = client.read_if_known::<NewSteps>(Query::NewSteps(query.clone(), known)).await?
-    {
+    if let Some(known) = since {
+        let new: NewSteps = client.read_as(Query::NewSteps(query, known)).await?;
         return Ok((new.page, Some((new.cursor, new.is_partial))));
     }
     Ok((client.read(Query::Steps(query)).await?.try_into()?, None))
@@ -132,8 +130,6 @@ async fn store(
     let body = body::counted(body, &shapes::STEP_OUTCOME)?.read_as();
     let report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
     let (name, action) = (report.name.clone(), actions::store(report)?);
-    // An older cluster gets a simpler form of the action.
-    let action = state.answer(sdk::compat::steps::fitting(&state.client(&headers), action)).await?;
     change_for_attempt(&state, &headers, (id, name), action).await
 }
 

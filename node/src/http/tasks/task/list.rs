@@ -116,27 +116,16 @@ impl ListRequest {
     }
 
     /// Finds a page of tasks.
-    ///
-    /// The queries for this were added in different cluster versions. An older cluster gets the oldest query that
-    /// supports all conditions, so that as many lists as possible work during an upgrade. The newest query is
-    /// `find_by_origin`, which can also select by job, schedule or parent. A cluster that is new enough to have an
-    /// archive (`knows_sources`) always gets it for an ordinary list, because it carries the token's prefix, so the
-    /// search skips the archive files of other teams.
     async fn find(&self, range: TaskRange, limit: u32) -> Result<SearchResult, Error> {
-        let (client, filter) = (&self.client, self.search.filter.clone());
-        let TaskSearch { job, schedule, parent, roots, held, .. } = &self.search;
+        let client = &self.client;
+        let TaskSearch { filter, job, schedule, parent, roots, held, .. } = &self.search;
+        let has_origin = job.is_some() || schedule.is_some() || parent.is_some() || *roots;
         if let Some(key) = &self.once_key {
             search::find_by_key(client, key).await
-        } else if job.is_some() || schedule.is_some() || parent.is_some() || *roots {
-            search::find_by_origin(client, &self.search, range, limit, SEARCH_MAX).await
-        } else if *held {
-            held_tasks::find(client, filter, range, limit, SEARCH_MAX).await
-        } else if sdk::compat::search::knows_sources(client).await? {
-            search::find_by_origin(client, &self.search, range, limit, SEARCH_MAX).await
-        } else if self.is_dead {
-            search::find(client, filter, range, limit, SEARCH_MAX).await
+        } else if *held && !has_origin {
+            held_tasks::find(client, filter.clone(), range, limit, SEARCH_MAX).await
         } else {
-            sdk::compat::search::find(client, filter, range, limit, SEARCH_MAX).await
+            search::find_by_origin(client, &self.search, range, limit, SEARCH_MAX).await
         }
     }
 

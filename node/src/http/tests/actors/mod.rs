@@ -16,7 +16,6 @@ const KIND: &str = "bank/account";
 const ALICE: (&str, &str) = (KIND, "../50%2F ü/call");
 
 async fn hosted(fixture: &Fixture) -> Host<'_> {
-    fixture.toy.upgrade();
     Host::join(fixture, SetPurpose::Actors, KIND, &fixture.session().await).await
 }
 
@@ -112,7 +111,6 @@ async fn the_client_repeats_a_call_at_another_node_and_remembers_that_it_was_sen
 #[tokio::test]
 async fn a_message_waits_for_the_first_host_only_in_a_new_cluster() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let send = |kind| {
         fixture.cluster.fetch(messages::SEND.request((kind, "a"), &message("1")).header("x-timeout-ms", "60000"))
     };
@@ -170,7 +168,6 @@ async fn dead_letters_are_counted_listed_retried_and_removed() {
 #[tokio::test]
 async fn singletons_are_listed_page_by_page_with_node_and_fence() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     for name in ["a", "b", "c"] {
         Host::join(&fixture, SetPurpose::Singleton, name, &fixture.session().await).await;
     }

@@ -15,7 +15,6 @@ impl Rig {
     fn new() -> Self {
         let fixture = fixture();
         let worker = fixture.toy.add_worker("tenure.echo");
-        fixture.toy.upgrade();
         Self { fixture, worker }
     }
 
@@ -206,15 +205,6 @@ async fn the_id_of_a_removed_job_does_not_reach_its_successor() {
     check_refusal(rig.post("/cancel", json!({ "id": id })).await, Code::Conflict, "was removed");
     for (method, rest) in [(Method::GET, ""), (Method::GET, "/tasks"), (Method::DELETE, "")] {
         check_refusal(rig.send(method, &format!("{rest}?id={id}"), Value::Null).await, Code::Conflict, "was removed");
-    }
-}
-
-#[tokio::test]
-async fn an_old_cluster_refuses_jobs() {
-    let fixture = fixture();
-    let rig = Rig { worker: fixture.toy.add_worker("tenure.echo"), fixture };
-    for method in [Method::PUT, Method::GET] {
-        check_refusal(rig.send(method, "", Value::Null).await, Code::Invalid, "needs cluster version 8");
     }
 }
 

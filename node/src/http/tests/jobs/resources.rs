@@ -13,7 +13,6 @@ impl Rig {
     async fn with_commands(count: u64) -> Self {
         let fixture = fixture();
         let worker = fixture.toy.add_worker("exec");
-        fixture.toy.upgrade();
         let client = unlimited(&fixture);
         client.job("a/b").add((0..count).map(|_| client.submit_raw("exec", r#"{"command":["true"]}"#))).await.unwrap();
         Self { fixture, worker }
@@ -57,13 +56,6 @@ async fn a_task_and_a_hook_show_their_amounts_and_invalid_ones_are_refused() {
 }
 
 #[tokio::test]
-async fn an_old_cluster_refuses_a_task_only_if_it_asks_for_something() {
-    let fixture = fixture();
-    check_refusal(fixture.post("/v1/tasks", asking(json!({ "cpus": 1 }))).await, Code::Invalid, "version");
-    fixture.post("/v1/tasks", asking(json!({ "cpus": 0 }))).await.unwrap();
-}
-
-#[tokio::test]
 async fn a_retry_replaces_the_amounts_that_it_names() {
     let rig = Rig::new();
     let client = unlimited(&rig.fixture);
@@ -94,19 +86,12 @@ async fn a_retry_that_names_its_task_runs_once() {
 }
 
 #[tokio::test]
-async fn a_retry_changes_more_than_amounts_only_from_version_9() {
-    let fixture = fixture();
-    let rig = Rig { worker: fixture.toy.add_worker("tenure.echo"), fixture };
-    for version in (2..=8).map(Version) {
-        rig.fixture.toy.apply(&Command::Raise { version });
-    }
+async fn a_retry_changes_options_and_keeps_earlier_changes() {
+    let rig = Rig::new();
     rig.upload(&["x"]).await;
     rig.finish(1, Err("no"));
     let changed = json!({ "changes": { "timeout_ms": 9_000 } });
-    check_refusal(rig.post("/retry", changed.clone()).await, Code::Invalid, "cluster version 9");
     rig.post("/retry", json!({ "numbers": [1], "tasks": ["t1"], "resources": { "cpus": 2 } })).await.unwrap();
-
-    rig.fixture.toy.apply(&Command::Raise { version: Version::V9 });
     rig.cancel(2).await;
     rig.post("/retry", changed).await.unwrap();
     rig.upload(&["x"]).await;

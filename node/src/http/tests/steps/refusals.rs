@@ -102,18 +102,6 @@ async fn a_limit_is_named_and_the_stored_steps_come_in_pages() {
 }
 
 #[tokio::test]
-async fn an_old_cluster_gets_neither_a_step_nor_a_suspension() {
-    let fixture = fixture();
-    for (path, body) in [
-        ("/v1/tasks/t1/steps/store", json!({ "fence": 1, "name": "a" })),
-        ("/v1/workers/a/suspend", json!({ "attempt": "t1#1", "fence": 1, "name": "a" })),
-    ] {
-        let early = fixture.post(path, body).await.unwrap_err();
-        assert!(early.message.contains("needs cluster version 8"), "{path}: {early:?}");
-    }
-}
-
-#[tokio::test]
 async fn too_many_writes_of_one_key_are_not_applied_in_part() {
     let flow = Workflow::start().await;
     let effects: Value = (0..200).map(|number| json!({ "put": "key", "value": number.to_string() })).collect();

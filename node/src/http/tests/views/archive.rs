@@ -7,7 +7,6 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Returns a cluster whose archive has a retention period of a day, but reaches back only for two hours.
 fn trimmed() -> Fixture {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let mut archive = fixture.toy.archive_stats();
     (archive.is_on, archive.tasks, archive.bytes, archive.memory_bytes) = (true, 7, 900, 50);
     (archive.retained_bytes, archive.retained_limit, archive.retention) = (600, 800, 24 * HOUR);
@@ -18,14 +17,12 @@ fn trimmed() -> Fixture {
 }
 
 #[tokio::test]
-async fn the_status_of_an_older_cluster_has_memory_but_no_archive() {
+async fn the_status_shows_the_memory() {
     let fixture = fixture();
-    (2..Version::V10.0).for_each(|number| drop(fixture.toy.apply(&Command::Raise { version: Version(number) })));
     fixture.echo().await;
     let status = fixture.get("/v1/status").await;
     assert!(status["memory"]["taken_bytes"].as_u64() > Some(0), "{status}");
     assert_eq!(status["memory"]["quota_bytes"], fixture.get("/v1/quota").await["quota_bytes"]);
-    assert_eq!(status.get("archive"), None);
 }
 
 #[tokio::test]

@@ -36,7 +36,6 @@ async fn fail(fixture: &Fixture, worker: SessionId, kind: &str, error: &str) {
 async fn dead_tasks_with_the_same_kind_and_reason_are_one_group_until_they_are_replayed() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("a");
-    fixture.toy.upgrade();
     for (kind, error) in [("a", "disk full"), ("a", "no cat.png"), ("b", "no cat.png"), ("a", "no dog.png")] {
         fail(&fixture, worker, kind, error).await;
     }
@@ -52,7 +51,6 @@ async fn dead_tasks_with_the_same_kind_and_reason_are_one_group_until_they_are_r
 async fn a_group_of_dead_tasks_tells_that_they_need_others() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("a");
-    fixture.toy.upgrade();
     for after in [json!([]), json!(["t1"])] {
         fixture.post("/v1/tasks", json!({ "kind": "a", "queue": true, "after": after })).await.unwrap();
     }
@@ -66,9 +64,6 @@ async fn a_group_of_dead_tasks_tells_that_they_need_others() {
 #[tokio::test]
 async fn counters_are_listed_by_prefix_and_page() {
     let fixture = fixture();
-    let early = fixture.cluster.get::<Value>("/v1/counters").await.unwrap_err();
-    assert!(early.message.contains("version 7"), "{}", early.message);
-    fixture.toy.upgrade();
     for (name, by) in [("a", 1), ("b", 2), ("b1", 3), ("b2", -4), ("c", 5)] {
         fixture.post(&format!("/v1/counters/{name}"), json!({ "by": by })).await.unwrap();
     }

@@ -24,7 +24,6 @@ async fn problems(fixture: &Fixture) -> Vec<String> {
 async fn stuck_work_is_reported_with_its_reason_also_without_a_quorum() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     fail(&fixture, worker, "render", "no").await;
     for (kind, needs) in
         [("render", json!({})), ("render", json!({ "gpu": "yes" })), ("mail", json!({})), ("bill", json!({}))]
@@ -59,7 +58,6 @@ async fn stuck_work_is_reported_with_its_reason_also_without_a_quorum() {
 #[tokio::test]
 async fn many_problems_of_one_sort_hide_no_full_quota() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let tasks: Vec<_> = (0..30).map(|kind| json!({ "kind": format!("k{kind}"), "queue": true })).collect();
     fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
     let client = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
@@ -77,7 +75,6 @@ async fn many_problems_of_one_sort_hide_no_full_quota() {
 async fn a_task_for_later_is_no_emergency_and_many_dead_ones_get_a_round_number() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     fixture.post("/v1/tasks", json!({ "kind": "mail", "queue": true, "start_in_ms": 3_600_000 })).await.unwrap();
     for _ in 0..101 {
         fail(&fixture, worker, "render", "no").await;
@@ -154,13 +151,6 @@ async fn a_stalled_archive_is_a_warning_until_the_quota_is_full() {
     assert_eq!(alarms(&fixture).await[0], "critical archive-stalled");
 }
 
-#[tokio::test]
-async fn checks_that_an_older_cluster_cannot_answer_are_named() {
-    let answer = fixture().get("/v1/problems").await;
-    assert_eq!(rows(&answer["problems"], &["code", "subject"]), ["voter-down n3"]);
-    assert!(answer["unchecked"][0].as_str().unwrap().starts_with("quota: "), "{answer}");
-}
-
 /// Returns the problems other than the voter's problem, after it has found each of them in the metrics.
 async fn alarms(fixture: &Fixture) -> Vec<String> {
     let metrics = fixture.metrics().await;
@@ -177,7 +167,6 @@ async fn alarms(fixture: &Fixture) -> Vec<String> {
 async fn small() -> (Fixture, Client) {
     let fixture = fixture();
     fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     let client = unlimited(&fixture);
     client.set_quota(64 << 20).await.unwrap();
     (fixture, client)
@@ -237,7 +226,6 @@ async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
     ] {
         let fixture = fixture();
         fixture.toy.add_worker("render");
-        fixture.toy.upgrade();
         let kinds = (0..kinds).map(|kind| format!("{kind:0>256}")).collect();
         let labels =
             [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "test".into() }.to_label())].into();
@@ -260,7 +248,6 @@ async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
 #[tokio::test]
 async fn stored_replies_stop_writes_only_after_a_warning() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     unlimited(&fixture).kv().put("large".to_owned(), vec![0; 200_000]).await.unwrap();
     let read_without_confirming = || {
         let opened = fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) });
@@ -294,7 +281,6 @@ async fn exhaust(fixture: &Fixture, resource: Resource, mut take: impl FnMut() -
 async fn a_lost_task_counts_as_dead() {
     let fixture = fixture();
     let session = fixture.toy.add_worker("render");
-    fixture.toy.upgrade();
     fixture.post("/v1/tasks", json!({ "kind": "render", "delivery": "at-most-once" })).await.unwrap();
     let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
@@ -405,7 +391,6 @@ async fn a_check_that_takes_too_long_does_not_count_as_passed() {
 #[tokio::test]
 async fn a_live_member_that_keeps_a_revoked_shard_is_named() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     for value in ["old", "new"] {
         let session = fixture.post("/v1/sessions", json!({ "ttl_ms": 300_000 })).await.unwrap();
         let place = ("regions", session["session"].as_str().unwrap());
@@ -421,7 +406,6 @@ async fn a_live_member_that_keeps_a_revoked_shard_is_named() {
 #[tokio::test]
 async fn a_singleton_that_does_not_start_is_named_with_its_error() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     Host::join(&fixture, SetPurpose::Singleton, "desk", &fixture.session().await).await;
     let (kind, action) = (ActorId::singleton("desk").kind, ActorAction::NoteStart { failure: Some("no\nink".into()) });
     unlimited(&fixture).write(Operation::Actors(ActorOperation { kind, action })).await.unwrap();

@@ -17,7 +17,6 @@ async fn listed(fixture: &Fixture, query: &str, fields: &[&str]) -> Vec<String> 
 async fn a_list_shows_and_selects_commands_and_origins() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("exec");
-    fixture.toy.upgrade();
     let put = |path: &'static str, body: Value| fixture.once(Request::new(Method::PUT, path).json(&body));
     fixture.post("/v1/tasks", shell_task("cd\nmake")).await.unwrap();
     fixture.toy.finish(worker, TaskId(1), Outcome::done(""));
@@ -41,7 +40,6 @@ async fn a_list_shows_and_selects_commands_and_origins() {
 #[tokio::test]
 async fn the_search_for_a_text_passes_many_tasks_and_goes_on_behind_its_last_row() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     for (text, count) in [("needle", 3), ("hay", 1_000), ("needle", 2)] {
         let tasks = vec![json!({ "kind": "tenure.echo", "payload_text": text }); count];
         fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
@@ -56,16 +54,10 @@ async fn the_search_for_a_text_passes_many_tasks_and_goes_on_behind_its_last_row
 }
 
 #[tokio::test]
-async fn version_8_refuses_the_conditions_that_it_cannot_apply() {
+async fn an_empty_condition_is_ignored() {
     let fixture = fixture();
-    (2..=8).for_each(|next| drop(fixture.toy.apply(&Command::Raise { version: Version(next) })));
     fixture.echo().await;
     assert_eq!(listed(&fixture, "job=&command=", &["id"]).await, ["t1"]);
-    for query in ["?job=a", "?schedule=a", "?command=a", "?parent=t1", "?roots", ":history?command=a", ":history?roots"]
-    {
-        let error = fixture.once(Request::get(format!("/v1/tasks{query}"))).await.unwrap_err();
-        assert!(api::compat::is_too_early(&error), "{query}: {error:?}");
-    }
 }
 
 #[tokio::test]

@@ -34,9 +34,6 @@ pub(super) struct SharedFiles {
     pub(super) paths: Vec<SentPath>,
     /// The tar archives of these paths.
     pub(super) packed: Packed,
-    /// True if the workers are recent enough to accept a command that lists the name of each upload in addition to its
-    /// hash.
-    pub(super) are_named: bool,
 }
 
 /// Reads the paths that all lines share. That is done once, so all lines get the same version.
@@ -46,7 +43,7 @@ pub(super) fn read_shared(options: &FileOptions) -> Result<SharedFiles, Diagnost
     }
     let sources = options.send.iter().filter(|path| !has_braces(path)).map(|path| UnreadPath::new(path));
     let (paths, packed) = Packed::read(sources.collect::<Result<_, _>>()?)?;
-    Ok(SharedFiles { paths, packed, are_named: false })
+    Ok(SharedFiles { paths, packed })
 }
 
 impl LineFiles {
@@ -77,7 +74,7 @@ impl LineFiles {
             sent.push(self.read(path).map_err(|error| error.message)?);
         }
         let returned = self.returned.command(line, cells)?.into_iter().map(|Word(path)| returned_path(path));
-        let files = CommandFiles::new(&sent, self.shared.are_named, returned.collect::<Result<_, _>>()?);
+        let files = CommandFiles::new(&sent, returned.collect::<Result<_, _>>()?);
         Ok((sent, files))
     }
 

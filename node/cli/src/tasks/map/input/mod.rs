@@ -23,7 +23,6 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt as _;
 
-use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::text::truncated;
 use api::types::{NewTask, Schedule};
@@ -39,7 +38,6 @@ use tokio::sync::mpsc;
 
 use super::lines::{self, InputLine};
 use super::template::{Syntax, Template};
-use crate::compat::KnownFields;
 use crate::shell::output::Output;
 use crate::tasks::options::{payload_task, real_folder};
 use crate::tasks::sending::{Packed, SentPath};
@@ -81,19 +79,12 @@ impl Input {
         Ok(Self { args, source, exec, shared, output: output.clone() })
     }
 
-    /// Adds the fields that depend on the settings of the tasks and on the cluster.
-    pub(crate) async fn complete(mut self, settings: &NewTask, cluster: &Cluster) -> Result<Self, Diagnostic> {
-        // `check` fails if a worker may be too old to receive files. It returns true if the workers also accept the
-        // name of each upload beside its hash.
-        self.shared.are_named = self.args.command_options.files.check(cluster).await?;
+    /// Adds the fields that depend on the settings of the tasks.
+    pub(crate) fn complete(mut self, settings: &NewTask) -> Result<Self, Diagnostic> {
+        self.args.command_options.files.check()?;
         if let Some(exec) = &mut self.exec {
             exec.env = self.args.command_options.env_with_exported(&settings.resources);
-            // The directory with its symbolic links resolved is sent only if the cluster knows that field.
-            if let Some(real) = exec.folder.as_ref().and_then(real_folder)
-                && KnownFields::of(cluster).await.is_ok_and(|known| known.paths)
-            {
-                exec.real_folder = Some(real);
-            }
+            exec.real_folder = exec.folder.as_ref().and_then(real_folder);
         }
         Ok(self)
     }

@@ -109,11 +109,6 @@ impl JobHandle {
             let so_far = format!("{} will run again", counted(retried, "task"));
             progress.show(&so_far, &self.output);
             let response = self.cluster.poll(jobs::RETRY.request(&self.name, &request), LONG_POLL).await;
-            // The request may select tasks through two fields, `tasks` and `numbers`. A node of release 0.8.0 knows
-            // only `numbers`, so repeat the request without `tasks`.
-            if response.as_ref().is_err_and(api::compat::is_unknown_field) && request.tasks.take().is_some() {
-                continue;
-            }
             let portion = match response {
                 Err(error) if retried > 0 => return Err(error.cause(format!("{so_far}; retry again for the others"))),
                 portion => portion?,

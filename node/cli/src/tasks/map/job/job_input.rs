@@ -93,7 +93,7 @@ impl<'a> JobInput<'a> {
         let opened = first_response(&frame.output, || cluster.call(jobs::OPEN, name, &self.job)).await;
         let job = match opened {
             Err(error) if error.code == Code::Conflict => return Err(self.difference().await.unwrap_or(error)),
-            opened => opened.map_err(settings::with_upgrade_hint)?,
+            opened => opened?,
         };
         let (handle, id) = (JobHandle::new(&job, frame)?, Some(job.id));
 

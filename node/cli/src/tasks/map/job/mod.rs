@@ -186,8 +186,7 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
         Verb::Resume { name } => settings::set_paused(&name, false, frame).await?,
         Verb::Cancel { name, reason } => {
             let request = CancelJob { id: None, reason: reason.unwrap_or_default() };
-            let job =
-                frame.cluster()?.call(jobs::CANCEL, &name, &request).await.map_err(settings::with_upgrade_hint)?;
+            let job = frame.cluster()?.call(jobs::CANCEL, &name, &request).await?;
             view::print(&job, &frame.output);
         }
         Verb::Rm { name, force } => remove(&name, force, frame).await?,

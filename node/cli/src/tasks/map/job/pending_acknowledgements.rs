@@ -6,8 +6,7 @@
 //! # Invariants
 //!
 //! * A task is delivered only when all its files are complete and durable in the results directory.
-//! * A refused delivery is not an error: a read-only token does not permit it, and an old cluster does not support
-//!   it. The files then stay.
+//! * A refused delivery is not an error, because a read-only token does not permit it. The files then stay.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::tasks::jobs::{self, JobTasksQuery};
-use api::tasks::uploads::nothing_to_replace;
 use api::text::{listed, quoted};
 use api::types::{JobTasks, Task};
 use sdk::handler::exec::ExecPayload;
@@ -57,11 +56,6 @@ pub(super) async fn upload_replacements(
     let commands =
         if named.is_empty() { sample_commands(job).await? } else { named.iter().filter_map(command_of).collect() };
     let have_workspaces = !commands.is_empty() && commands.iter().all(ExecPayload::has_workspace);
-    // A command without a workspace has no files to replace. Nodes refuse such a retry, except in release 0.10.0.
-    // `check` returns false in a cluster that may have such old nodes, and the retry is then refused here.
-    if !have_workspaces && !files.check(&job.cluster).await? {
-        return Err(nothing_to_replace(&job.name));
-    }
     let names = commands.iter().flat_map(|command| &command.send_names);
     let names = BTreeSet::from_iter(names.filter_map(|sent| tarball::inner_name(Path::new(&sent.name.0))));
     let sources = files.send.iter().map(|path| source_of(path, &names)).collect::<Result<Vec<_>, _>>()?;

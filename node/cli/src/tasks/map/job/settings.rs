@@ -3,7 +3,6 @@
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
-use api::compat::is_unknown_field;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::jobs;
@@ -95,12 +94,7 @@ async fn configure(
     frame: &CommandFrame,
 ) -> Result<Job, Diagnostic> {
     let change = ConfigureJob { id: None, set, clear };
-    frame.cluster()?.call(jobs::CONFIGURE, name, &change).await.map_err(with_upgrade_hint)
-}
-
-/// Adds a hint to the refusal of a node that does not know a field of the request.
-pub(super) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
-    if is_unknown_field(&error) { error.hint("the node runs an earlier release; upgrade all nodes") } else { error }
+    frame.cluster()?.call(jobs::CONFIGURE, name, &change).await
 }
 
 /// Returns true if no setting has a value.

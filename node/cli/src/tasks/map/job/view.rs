@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use api::client::Cluster;
-use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::tasks::jobs::{self, JobTasksQuery};
@@ -53,15 +52,8 @@ pub(super) async fn get(name: &str, frame: &CommandFrame) -> Result<(), Diagnost
     let mut job = cluster.fetch(jobs::GET.document().at(name)).await?;
     let has_failures = job.failed + job.lost > 0;
     let failures = if has_failures { cluster.fetch(jobs::FAILURES.at(name)).await? } else { JobFailures::default() };
-    // A node of an earlier release may lack the next two endpoints. The description then omits their data.
-    let usage = match cluster.fetch(jobs::USAGE.at(name)).await {
-        Err(error) if is_unknown_path(&error) => JobUsage::default(),
-        usage => usage?,
-    };
-    let outputs: Option<JobOutputs> = match cluster.poll(jobs::OUTPUTS.at(name), COUNT_WAIT).await {
-        Err(error) if is_unknown_path(&error) => None,
-        outputs => Some(outputs?),
-    };
+    let usage = cluster.fetch(jobs::USAGE.at(name)).await?;
+    let outputs = cluster.poll(jobs::OUTPUTS.at(name), COUNT_WAIT).await?;
     let explained_task = if job.waiting > 0 { waiting_task(&job, &cluster).await } else { None };
     let command = sent_files::first_command(name, &cluster).await.unwrap_or_default();
     match output.format() {
@@ -78,7 +70,7 @@ pub(super) async fn get(name: &str, frame: &CommandFrame) -> Result<(), Diagnost
         }
         Format::Name => output.line(name),
         Format::Table | Format::Wide => {
-            describe(&job, &command, explained_task.as_ref(), outputs.as_ref(), &usage, &failures, output)
+            describe(&job, &command, explained_task.as_ref(), &outputs, &usage, &failures, output)
         }
     }
     Ok(())
@@ -212,7 +204,7 @@ fn describe(
     job: &Job,
     first_command: &ExecPayload,
     explained_task: Option<&ExplainedTask>,
-    outputs: Option<&JobOutputs>,
+    outputs: &JobOutputs,
     usage: &JobUsage,
     failures: &JobFailures,
     output: &Output,
@@ -227,7 +219,7 @@ fn describe(
         ("submitter", job.submitter.clone()),
         ("settings", Some(settings(job))),
         ("asks for", requested(job, usage)),
-        ("outputs", outputs.and_then(outputs_at_risk)),
+        ("outputs", outputs_at_risk(outputs)),
         ("created", job.created_at.clone()),
         ("stopped", job.message.clone()),
         ("ended", job.ended_at.clone()),

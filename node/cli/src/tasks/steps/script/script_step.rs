@@ -2,18 +2,14 @@
 //!
 //! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored (`finished`).
 //! If it is not, that module records the undo command (`add_undo`), runs `make`, and stores the outcome (`store` or
-//! `store_failure`). Requests are repeated while the cluster does not respond, and also while it is full or too old for
-//! them.
+//! `store_failure`). Requests are repeated while the cluster does not respond, and also while it is full.
 //!
-//! `scope` identifies the attempt in which the script runs: its task, its number and its fencing token. The functions
-//! `is_too_early`, `is_unknown_path` and `is_unknown_field` recognise the errors of a cluster that is too old for a
-//! request.
+//! `scope` identifies the attempt in which the script runs: its task, its number and its fencing token.
 
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
-use api::compat::{is_cluster_full, is_too_early, is_unknown_field, is_unknown_path};
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::{Code, Diagnostic, ErrorReason};
 use api::tasks::steps::{BLAME, LIST, STORE, UNDO};
 use api::tasks::{description, task};
 use api::types::{
@@ -81,15 +77,7 @@ impl<'a> ScriptStep<'a> {
         let mut blame = BlameStep::default();
         (blame.fence, blame.name) = (self.scope.fence, self.name.to_owned());
         let request = BLAME.request(&self.scope.task, &blame);
-        let limit = self.frame.timeout.or(Some(TIMEOUT_BEFORE_COMMAND));
-        // `request_with_retries` would wait for an old cluster to be upgraded, which a blame is not worth. So the first
-        // try uses only `reconnecting`, which repeats a request while the cluster does not respond.
-        match reconnecting(limit, &self.frame.output, || self.cluster.fetch(request.clone())).await {
-            // The replays of an older cluster run all failed steps again.
-            Err(error) if is_too_early(&error) || is_unknown_path(&error) => Ok(()),
-            Err(error) if is_cluster_full(&error) => self.request_with_retries(limit, request).await.map(drop),
-            response => response.map(drop),
-        }
+        self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), request).await.map(drop)
     }
 
     /// Reads the settings of the script's task that its undo task needs: the worker labels that the task requires
@@ -130,7 +118,7 @@ impl<'a> ScriptStep<'a> {
                 match self.request_with_retries(None, STORE.request(&self.scope.task, &whole)).await {
                     Ok(changed) => return Ok(changed.step),
                     // These errors say nothing against the outcome, so it is not replaced with a failure.
-                    Err(error) if error.code.is_retryable() || awaited_condition(&error).is_some() => {
+                    Err(error) if error.code.is_retryable() || error.reason == Some(ErrorReason::ClusterFull) => {
                         return Err(unstored(error));
                     }
                     Err(error) if error.code == Code::Internal => return Err(unstored(error)),
@@ -143,16 +131,12 @@ impl<'a> ScriptStep<'a> {
         failed.map(|changed| changed.step).map_err(unstored)
     }
 
-    /// Stores the step as failed, and returns it. A cluster below version 9 keeps only the message.
+    /// Stores the step as failed, and returns it.
     pub(super) async fn store_failure(&self, failure: &CommandFailure, took: Duration) -> Result<Step, Diagnostic> {
         let mut store = self.outcome(took);
         store.error = Some(format!("its command has exited with {}", failure.exit_code));
         store.error_detail = Some(failure.detail());
-        let mut stored = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
-        if stored.as_ref().is_err_and(is_unknown_field) {
-            store.error_detail = None;
-            stored = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
-        }
+        let stored = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
         let consequence = "the failure of the step may not be stored, so the next attempt may run it again";
         stored.map(|changed| changed.step).map_err(|error| error.cause(consequence))
     }
@@ -164,7 +148,7 @@ impl<'a> ScriptStep<'a> {
         store
     }
 
-    /// Repeats a request while the cluster does not respond, is full or is too old. `limit` bounds the time without a
+    /// Repeats a request while the cluster does not respond or is full. `limit` bounds the time without a
     /// response, and `--timeout` replaces it. No limit is needed for safety, because the worker stops this process when
     /// the attempt must end.
     async fn request_with_retries<A: Clone + DeserializeOwned>(
@@ -180,9 +164,11 @@ impl<'a> ScriptStep<'a> {
                 Err(error) if timeout.is_none_or(|timeout| begin.elapsed() < timeout) => error,
                 response => return response,
             };
-            let Some(condition) = awaited_condition(&error) else { return Err(error) };
+            if error.reason != Some(ErrorReason::ClusterFull) {
+                return Err(error);
+            }
             if !std::mem::replace(&mut has_shown_note, true) {
-                output.note(format!("step `{}` waits for {condition}: {}", self.name, error.message));
+                output.note(format!("step `{}` waits for room: {}", self.name, error.message));
             }
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
@@ -193,14 +179,6 @@ impl<'a> ScriptStep<'a> {
 pub(super) fn used_twice(name: &str) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("this attempt has a step `{name}` already"))
         .hint("give each step its own name; in a loop, number them, as in `tenure step \"resize-$i\"`")
-}
-
-/// Returns what a step must wait for (free quota or an upgrade), if this refusal is temporary.
-fn awaited_condition(error: &Diagnostic) -> Option<&'static str> {
-    if is_cluster_full(error) {
-        return Some("room");
-    }
-    (is_too_early(error) || is_unknown_path(error)).then_some("an upgrade")
 }
 
 pub(super) fn unrecorded(error: Diagnostic) -> Diagnostic {
@@ -224,12 +202,11 @@ fn with_token_hint(error: Diagnostic) -> Diagnostic {
 /// a node.
 const TIMEOUT_BEFORE_COMMAND: Duration = Duration::from_secs(60);
 
-/// Pause before a request is sent again to a cluster that is full or too old.
+/// Pause before a request is sent again to a cluster that is full.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
     use crate::shell::credentials::CredentialArgs;
@@ -237,17 +214,13 @@ mod tests {
     use crate::tasks::mock_node::MockNode;
 
     #[tokio::test]
-    async fn a_step_waits_for_an_upgrade_but_not_after_another_refusal() {
+    async fn a_step_waits_in_a_full_cluster_but_not_after_another_refusal() {
         let node = MockNode::bind();
         let cluster = Cluster::new([node.address()]);
         std::thread::spawn(move || {
-            for (status, code, detail) in [
-                ("404 Not Found", "not-found", "no such path: /v1/tasks/t4/steps"),
-                ("400 Bad Request", "invalid", "this needs cluster version 8"),
-                ("400 Bad Request", "invalid", "another refusal"),
-            ] {
-                let refusal = json!({ "type": format!("about:blank#{code}"), "code": code, "detail": detail });
-                node.receive("\r\n\r\n").answer(status, &refusal.to_string());
+            let refusal = |message| Diagnostic::new(Code::Quota, message);
+            for refusal in [refusal("no space").because(ErrorReason::ClusterFull), refusal("another refusal")] {
+                node.receive("\r\n\r\n").answer("507 Insufficient Storage", &refusal.to_problem().to_string());
             }
         });
         let scope =
