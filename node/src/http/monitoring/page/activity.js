@@ -2,7 +2,7 @@
 
 import { clock } from "./api.js";
 import { chart, clockScale, fitting, percent, roundTime, sum } from "./charts.js";
-import { chip, h, remark, s, table, tooOld } from "./dom.js";
+import { chip, h, remark, s, table } from "./dom.js";
 import { span } from "./words.js";
 
 /**
@@ -26,7 +26,7 @@ const INTERVAL_MIN = 1000;
 const PRECISION = 400;
 
 /**
- * @param {{samples: Sample[]} | Error | null} history null if the node lacks the route
+ * @param {{samples: Sample[]} | Error} history
  * @param {Terms} terms
  * @param {URLSearchParams} query
  */
@@ -38,8 +38,7 @@ export function activity(history, { masters, watched_ms: watched }, query) {
     h("div", { class: "row" }, h("h2", {}, "Activity"),
       [...SPANS].map(([ms, text]) => chip(text, `#/overview?span=${ms}`, ms === chosen)),
       watched < chosen && h("span", { class: "dim" }, `This node started ${span(watched)} ago.`)),
-    !history ? tooOld("show the tasks and writes of the last hour")
-      : history instanceof Error ? remark(`The charts could not be loaded: ${history.message}`)
+    history instanceof Error ? remark(`The charts could not be loaded: ${history.message}`)
       : charts(history.samples, width),
     h("figure", {}, h("figcaption", {}, h("strong", {}, "Masters"),
       masters.length > 1 && h("a", { href: "#/events?kind=master" }, "Show the related events")),

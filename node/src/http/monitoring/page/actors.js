@@ -2,7 +2,6 @@
 
 import { change, enc, fitsPath, may, read, readText } from "./api.js";
 import { button, chip, field, h, pages, remark, section, table } from "./dom.js";
-import { SINCE, lacksShards } from "./shards.js";
 import { span } from "./words.js";
 
 /** @typedef {import("./app.js").Context} Context */
@@ -12,10 +11,7 @@ const PAGE = 50;
 
 /** @type {import("./app.js").View} */
 export async function actors(context) {
-  const { path: [kind, key], query, status } = context;
-  if (lacksShards(status)) {
-    return [h("h1", {}, "Actors"), remark(`Actors need cluster version ${SINCE}. This cluster has ${status.version}.`)];
-  }
+  const { path: [kind, key], query } = context;
   if (!kind) return kinds(context);
   if (!context.path.every(fitsPath)) {
     return [h("h1", {}, "Actors"), remark("This name cannot be used in a URL. Use the command line.")];

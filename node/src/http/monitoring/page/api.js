@@ -172,7 +172,7 @@ export async function readText(path, wait) {
 }
 
 /**
- * Returns the answer of a read, or null if the node runs an older release that lacks the route.
+ * Returns the answer of a read, or null if the object does not exist.
  * @template T
  * @param {Promise<T>} answer
  */

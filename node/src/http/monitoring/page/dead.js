@@ -2,7 +2,7 @@
 //
 // The cluster replays each task once. So a replay that was interrupted can simply be started again.
 
-import { Cached, Refused, change, enc, may, optional, own, read, reason } from "./api.js";
+import { Cached, Refused, change, enc, may, own, read, reason } from "./api.js";
 import { sum } from "./charts.js";
 import { address, button, h, pages, progress, remark, table, taskLink } from "./dom.js";
 import { plain } from "./escapes.js";
@@ -34,7 +34,7 @@ const REQUESTS_MAX = 20;
 /** Number of tasks that one request replays. The node reads their inputs and writes them again. */
 const BATCH = 100;
 
-/** @type {Cached<Groups | null>} */
+/** @type {Cached<Groups>} */
 const cached = new Cached(3000, 60_000);
 /** @type {Cached<{tasks: import("./task.js").Task[]}>} The shown tasks of the open group. They do not change. */
 const records = new Cached(60_000, 60_000);
@@ -42,15 +42,14 @@ const records = new Cached(60_000, 60_000);
 let running = null;
 
 /**
- * Returns the groups, or null if the node lacks the route.
+ * Returns the groups.
  * @param {Context} context
  * @param {string} kind empty for all kinds
  */
 export async function deadGroups(context, kind) {
   const { query } = context;
   const after = query.get("after");
-  const found = await cached.read(`${after} ${kind}`, () => optional(readGroups(kind, after)));
-  if (!found) return null;
+  const found = await cached.read(`${after} ${kind}`, () => readGroups(kind, after));
   const { groups, next } = found;
   const total = counted(sum(groups.map(({ tasks }) => tasks.length)), "dead task");
   const from = Number(query.get("from")) || 0;

@@ -167,9 +167,6 @@ export const prose = (text) => text.split(/`([^`]+)`/).map((part, place) => (pla
 /** Returns a paragraph about something that the page cannot show. @param {string} text */
 export const warning = (text) => h("p", { class: "odd" }, prose(`⚠ ${text}`));
 
-/** Returns the sentence for a route that the node lacks. @param {string} job such as "list events" */
-export const tooOld = (job) => warning(`This node runs an older release, which cannot ${job}.`);
-
 /**
  * Returns a text with its lines and spaces.
  * @param {string} label the name for screen readers

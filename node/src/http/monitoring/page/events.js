@@ -1,7 +1,7 @@
 // The events of the cluster, newest first. The page reads all that the node keeps, and filters them itself.
 
-import { optional, read } from "./api.js";
-import { address, field, h, pages, remark, table, taskLink, tooOld } from "./dom.js";
+import { read } from "./api.js";
+import { address, field, h, pages, remark, table, taskLink } from "./dom.js";
 import { counted, date, number, relative } from "./words.js";
 
 /**
@@ -30,8 +30,7 @@ let gap = "";
 
 /** @type {import("./app.js").View} */
 export async function events({ query, go }) {
-  const isComplete = await optional(catchUp());
-  if (isComplete === null) return [h("h1", {}, "Events"), tooOld("list events")];
+  const isComplete = await catchUp();
   const [kind, node, text, before] = ["kind", "node", "text", "before"].map((name) => query.get(name) ?? "");
   const found = known.filter((event) => matches(event, { kind, node, text }));
   const start = found.findIndex(({ id }) => id === before) + 1;

@@ -1,14 +1,14 @@
 // The tree of keys, and one key to edit.
 
-import { Cached, ask, clearCaches, enc, may, optional, own, read } from "./api.js";
-import { address, button, field, h, pages, remark, section, table, tooOld } from "./dom.js";
+import { Cached, ask, clearCaches, enc, may, own, read } from "./api.js";
+import { address, button, field, h, pages, remark, section, table } from "./dom.js";
 import { counted, shortened, span } from "./words.js";
 
 /**
  * @typedef {{key: string, revision: number, session?: string, expires_ms?: number}} Key
  * @typedef {{name: string, keys: number, is_lower_bound: boolean, key?: Key}} Entry a folder or a key
  * @typedef {{entries: Entry[], next: string | null}} Page
- * @typedef {{folders: Page, keys: Page, isOlder: boolean, at: number}} Level
+ * @typedef {{folders: Page, keys: Page, at: number}} Level
  */
 
 /** Number of entries that fill a page. */
@@ -52,7 +52,6 @@ export async function keys(context) {
         h("input", { name: "key", required: true, placeholder: `${prefix}name`, "aria-label": "Key" }),
         h("button", {}, "Open or create"))),
     chosen && await editor(context, chosen, labels),
-    level.isOlder && tooOld("count large folders"),
     (folders.length > 0 || folderPages) && section("Folders", h("ul", { class: "folders" }, folders), folderPages),
     (rows.length > 0 || !folders.length || keyPages) && h("section", {},
       table(["Key", "Revision", "Owner", "Time left"], rows,
@@ -82,14 +81,10 @@ function trail(prefix) {
 async function readLevel(prefix, after, foldersAfter) {
   const list = (/** @type {string} */ only) => (/** @type {string} */ from) =>
     read(`/v1/folders?limit=${PAGE}&prefix=${enc(prefix)}${from && `&after=${enc(from)}`}${only}`, COUNTING);
-  const all = await optional(filled(after, list(""), ({ key }) => Boolean(key)));
-  if (!all) {
-    const page = await filled(after, (from) => groupKeys(prefix, from));
-    return { folders: { ...page, next: null }, keys: page, isOlder: true, at: performance.now() };
-  }
+  const all = await filled(after, list(""), ({ key }) => Boolean(key));
   const isWhole = !after && !all.next && all.entries.length <= PAGE;
   const folders = isWhole ? all : await filled(foldersAfter, list("&folders_only"));
-  return { folders, keys: all, isOlder: false, at: performance.now() };
+  return { folders, keys: all, at: performance.now() };
 }
 
 /**
@@ -106,29 +101,6 @@ async function filled(after, readPage, isWanted = () => true) {
     page = { entries: [...page.entries, ...entries], next };
   }
   return page;
-}
-
-/**
- * Makes a page of a level from a page of keys, for a node that cannot list folders.
- * @param {string} prefix
- * @param {string} after
- * @returns {Promise<Page>}
- */
-async function groupKeys(prefix, after) {
-  /** @type {{keys: Key[], more: boolean}} */
-  const page = await read(`/v1/kv?keys_only&limit=${PAGE}&prefix=${enc(prefix)}&after=${enc(after)}`);
-  /** @type {Entry[]} */
-  const entries = [];
-  for (const key of page.keys) {
-    const [folder, previous] = [key.key.slice(0, key.key.indexOf("/", prefix.length) + 1), entries.at(-1)];
-    if (previous?.name === folder) previous.keys += 1;
-    else entries.push({ name: folder || key.key, keys: 1, is_lower_bound: false, key: folder ? undefined : key });
-  }
-  const last = entries.at(-1);
-  if (!last || !page.more) return { entries, next: null };
-  last.is_lower_bound = !last.key;
-  // The highest character skips the rest of a folder.
-  return { entries, next: last.key ? last.name : `${last.name}\u{10ffff}` };
 }
 
 /** @param {Key} key @param {Map<string, string>} labels */

@@ -4,8 +4,8 @@
 // node has completed every check.
 
 import { activity, rate } from "./activity.js";
-import { Cached, enc, optional, read } from "./api.js";
-import { address, h, prose, remark, section, table, tooOld, warning } from "./dom.js";
+import { Cached, enc, read } from "./api.js";
+import { address, h, prose, remark, section, table, warning } from "./dom.js";
 import { failedJobs, failedTasks } from "./failures.js";
 import { nodeRows, select } from "./fleet.js";
 import { countVoters, nextSteps } from "./outage.js";
@@ -23,7 +23,7 @@ const NODE = ["Node", "Role", "State", "HTTP", "Round trip", "Tasks", "Disk", "R
 /** Time over which the throughput is taken, in milliseconds. */
 const RECENT = 60_000;
 
-/** @type {Cached<Problems | null>} The checks are repeated after 3 s, and after 10 s if they are slow. */
+/** @type {Cached<Problems>} The checks are repeated after 3 s, and after 10 s if they are slow. */
 const checked = new Cached(3000, 10_000);
 
 /** @type {import("./app.js").View} */
@@ -33,11 +33,11 @@ export async function overview(context) {
   const seats = members.filter((member) => member.role !== "member");
   const health = [status.master_is_fresh, ...seats.map((member) => member.state)].join();
   const [found, history, terms, failed, jobs, stored] = await Promise.all([
-    checked.read(health, () => optional(read("/v1/problems"))).catch((/** @type {Error} */ error) => error),
-    optional(read("/v1/history")).catch((error) => error),
+    checked.read(health, () => read("/v1/problems")).catch((/** @type {Error} */ error) => error),
+    read("/v1/history").catch((error) => error),
     read("/v1/masters"),
     failedTasks(),
-    failedJobs(status),
+    failedJobs(),
     storage(status),
   ]);
   const steps = nextSteps(context);
@@ -65,11 +65,10 @@ function nodes(context) {
   ])), below);
 }
 
-/** @param {Problems | Error | null} found null if the node lacks the route */
+/** @param {Problems | Error} found */
 function problems(found) {
   const box = (/** @type {string} */ look, /** @type {import("./dom.js").Parts[]} */ ...parts) =>
     h("section", { id: "problems", class: look }, ...parts);
-  if (!found) return box("caution", tooOld("check the cluster for problems"));
   if (found instanceof Error) return box("caution", warning(`The cluster could not be checked: ${found.message}`));
   const { problems: listed, omitted, unchecked } = found;
   if (!listed.length && !unchecked.length) return box("calm", h("p", { class: "good" }, "✓ No problems found."));

@@ -4,22 +4,15 @@ import { Refused, enc, fitsPath, read } from "./api.js";
 import { h, pages, remark, section, table } from "./dom.js";
 import { badge } from "./words.js";
 
-/** The first cluster version that has shards and actors. */
-export const SINCE = 6;
-
 /** Maximum number of sets that are shown. */
 const PAGE = 100;
-
-/** Returns true if the cluster is known to have an earlier version. @param {any} status */
-export const lacksShards = (status) => (status.version ?? SINCE) < SINCE;
 
 /**
  * Returns the sections about the chosen set and about all sets.
  * @param {import("./app.js").Context} context
  * @param {(id: string) => string} who describes a session
  */
-export async function shards({ query, status }, who) {
-  if (lacksShards(status)) return [section("Shards", remark(`Shards need cluster version ${SINCE}.`))];
+export async function shards({ query }, who) {
   const name = query.get("name");
   try {
     return await Promise.all([name && members(name, who), sets(query)]);

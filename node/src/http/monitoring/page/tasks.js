@@ -3,7 +3,7 @@
 import { Cached, clock } from "./api.js";
 import { attemptsOf, durationOf } from "./attempts.js";
 import { deadGroups } from "./dead.js";
-import { address, h, pages, progress, table, tooOld, warning } from "./dom.js";
+import { address, h, pages, progress, table, warning } from "./dom.js";
 import { CONDITIONS, choices, conditions, filterOf } from "./filters.js";
 import { listing } from "./listing.js";
 import { folded, rowsOf } from "./rows.js";
@@ -39,15 +39,15 @@ export async function tasks(context) {
     h("h1", {}, isDead ? "Dead tasks" : "Tasks"),
     choices("tasks", filter, "state", STATES),
     conditions("tasks", filter, names, go),
-    ...groups || [isDead && tooOld("group dead tasks by their error"), await list(context, filter)],
+    ...groups || [await list(context, filter)],
   ];
 }
 
 /** @param {import("./app.js").Context} context @param {{state: string}} filter */
-async function list({ query, status, now, refresh }, filter) {
+async function list({ query, now, refresh }, filter) {
   const { state } = filter;
   const chosen = ["dead", "held"].includes(state) ? { state: "", [state]: "true" } : { state: stateValue(state) };
-  const asked = { ...folded(filter, status), ...chosen, before: query.get("before") };
+  const asked = { ...folded(filter), ...chosen, before: query.get("before") };
   const found = await cached.read(JSON.stringify(asked), () => listing("tasks", asked, PAGE));
   if (found.refusal) return h("section", {}, warning(`The tasks could not be read: ${found.refusal}`));
   const cells = (/** @type {Task} */ task) => [

@@ -1,9 +1,9 @@
 // The failures in the overview: the tasks of the last day, and failed jobs. The overview does not wait for a slow search.
 
-import { Cached, optional, read } from "./api.js";
+import { Cached, read } from "./api.js";
 import { address, h, namedLink, remark, table, warning } from "./dom.js";
 import { PAGE } from "./history.js";
-import { bar, hasJobs } from "./jobs.js";
+import { bar } from "./jobs.js";
 import { listing } from "./listing.js";
 import { command, counted, number, relative } from "./words.js";
 
@@ -15,7 +15,7 @@ const NAMED_MAX = 10;
 
 /** @type {Cached<import("./listing.js").Listing>} */
 const lastDay = new Cached(10_000, 60_000);
-/** @type {Cached<{jobs: import("./jobs.js").Job[], next: string | null} | Error | null>} */
+/** @type {Cached<{jobs: import("./jobs.js").Job[], next: string | null} | Error>} */
 const allJobs = new Cached(10_000, 60_000);
 
 /** Returns the number of failed tasks as a link to their list, and its scope. @returns {Promise<[HTMLElement, string]>} */
@@ -34,10 +34,9 @@ export async function failedTasks() {
   ];
 }
 
-/** Returns the jobs that have failed, the last one first. @param {any} status */
-export async function failedJobs(status) {
-  const found = hasJobs(status) &&
-    await allJobs.latest(() => optional(read(`/v1/jobs?limit=${READ_MAX}`)).catch((error) => error));
+/** Returns the jobs that have failed, the last one first. */
+export async function failedJobs() {
+  const found = await allJobs.latest(() => read(`/v1/jobs?limit=${READ_MAX}`).catch((error) => error));
   if (!found) return null;
   if (found instanceof Error) return warning(`The jobs could not be read: ${found.message}`);
   const failed = found.jobs.filter(({ state }) => state === "failed")

@@ -30,10 +30,10 @@ const RUNS_MAX = 20;
 const cached = new Cached(3000, 30_000);
 
 /** @type {import("./app.js").View} */
-export async function history({ query, status, go, refresh }) {
+export async function history({ query, go, refresh }) {
   const names = [...CONDITIONS, "key", "until"];
   const filter = filterOf(query, ["state", "since", ...names]);
-  const found = await search({ ...folded(filter, status), before: query.get("before") }, PAGE);
+  const found = await search({ ...folded(filter), before: query.get("before") }, PAGE);
   const cells = (/** @type {Ended} */ task) =>
     [...outcome(task), errorLine(plain(task.error ?? "").trimEnd().split("\n").at(-1) || task.message) || "–"];
   const rows = await Promise.all(found.tasks.map((task) => rowsOf(task, { source: "history", filter, cells, refresh })));

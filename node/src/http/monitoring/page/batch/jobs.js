@@ -5,7 +5,7 @@ import { durationOf } from "./attempts.js";
 import { percent } from "./charts.js";
 import { LOST_WARNING, errorOf, mayReplay } from "./dead.js";
 import {
-  address, back, button, chip, facts, field, h, namedLink, pages, remark, s, section, table, taskLink, tooOld,
+  address, back, button, chip, facts, field, h, namedLink, pages, remark, s, section, table, taskLink,
 } from "./dom.js";
 import { countFiles, filesRemark, filesSection } from "./outputs.js";
 import { commandOf } from "./rows.js";
@@ -35,10 +35,6 @@ import {
  */
 
 const STATES = /** @type {const} */ (["done", "failed", "lost", "cancelled", "running", "waiting"]);
-/** The first cluster version that has jobs. */
-const SINCE = 8;
-/** The first cluster version in which a job has a pause and a priority. */
-const STEERED_SINCE = 9;
 /** Maximum number of rows. */
 const PAGE = 50;
 /** Maximum number of shown groups of failures. */
@@ -53,18 +49,13 @@ const grouped = new Cached(3000, 60_000);
 /** @type {Cached<Usage | Error | null>} */
 const measured = new Cached(30_000, 120_000);
 
-/** Returns true if the version of the cluster has jobs. @param {{version?: number}} status */
-export const hasJobs = ({ version }) => (version ?? SINCE) >= SINCE;
-
 /** @type {import("./app.js").View} */
 export async function jobs(context) {
-  const { path: [name], query, status } = context;
+  const { path: [name], query } = context;
   const title = h("h1", {}, "Jobs");
-  if (!hasJobs(status)) return [title, remark(`Jobs need cluster version ${SINCE}.`)];
   if (name) return [back("jobs"), ...await oneJob(context, name)];
-  /** @type {{jobs: Job[], next: string | null} | null} */
-  const page = await optional(read(`/v1/jobs?limit=${PAGE}&after=${enc(query.get("after") ?? "")}`));
-  if (!page) return [title, tooOld("list jobs")];
+  /** @type {{jobs: Job[], next: string | null}} */
+  const page = await read(`/v1/jobs?limit=${PAGE}&after=${enc(query.get("after") ?? "")}`);
   await countFiles(page.jobs);
   const rows = page.jobs.map((job) => [
     [namedLink("jobs", job.name), command(job.description)], stateOf(job), [bar(job), h("small", {}, counts(job))],
@@ -152,7 +143,7 @@ function pace({ per_second: rate, left_ms: left, ...job }) {
 }
 
 /** @param {Job} job @param {Context} context */
-function actions(job, { act, status }) {
+function actions(job, { act }) {
   const { name, id, kinds, failed, cancelled, lost, has_ended: hasEnded, owner } = job;
   if (owner) return null;
   const post = (/** @type {string} */ verb, fields = {}) =>
@@ -183,7 +174,7 @@ function actions(job, { act, status }) {
   return may("submitter") && h("div", { class: "row" },
     mayRetry && failed + cancelled > 0 && button("Retry", () => retry(false)),
     mayRetry && lost > 0 && button("Retry with lost tasks", () => retry(true)),
-    !hasEnded && status.version >= STEERED_SINCE && [
+    !hasEnded && [
       job.is_paused ? button("Resume", () => set("is resumed", { is_paused: false }))
         : button("Pause", () => set("is paused", { is_paused: true })),
       button("Set the priority", prioritise),

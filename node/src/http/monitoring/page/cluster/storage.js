@@ -1,6 +1,6 @@
 // Storage in the overview: memory, the archive, the quotas of prefixes, and the disk of a node.
 
-import { Cached, optional, read } from "./api.js";
+import { Cached, read } from "./api.js";
 import { facts, h, table, warning } from "./dom.js";
 import { counted, size, span } from "./words.js";
 
@@ -9,15 +9,15 @@ import { counted, size, span } from "./words.js";
 /** The used part of a quota from which on the node reports a problem, in percent. */
 const TIGHT = 90;
 
-/** @type {Cached<{prefixes?: PrefixQuota[]} | Error | null>} */
+/** @type {Cached<{prefixes?: PrefixQuota[]} | Error>} */
 const quotas = new Cached(3000, 30_000);
 
-/** A node of an older release reports neither memory nor an archive. @param {any} status */
+/** Returns nothing if the node cannot determine the memory at the moment. @param {any} status */
 export async function storage({ memory, archive }) {
   if (!memory) return null;
   const { taken_bytes: taken, quota_bytes: quota } = memory;
   const isUsed = archive?.is_on || archive?.tasks > 0;
-  const found = await quotas.latest(() => optional(read("/v1/quota")).catch((error) => error));
+  const found = await quotas.latest(() => read("/v1/quota").catch((error) => error));
   return h("section", { id: "storage" }, h("h2", {}, "Storage on each voter"), facts([
     ["Memory", `${size(taken)} of ${size(quota)} (${percentOf(taken, quota)} % of the quota)`],
     ["Archive", isUsed ? `${counted(archive.tasks, "task")}, ${size(archive.disk_bytes)} on disk`

@@ -20,8 +20,6 @@ import { commandLine, numbered } from "./words.js";
  * }} List `cells` returns the fields after the id and the command
  */
 
-/** The first cluster version that can leave out children. */
-const SINCE = 9;
 /** Maximum number of children below a task. */
 const CHILDREN_MAX = 20;
 
@@ -31,12 +29,11 @@ const unfolded = new Map();
 /**
  * Leaves the children out of a list without conditions. With a condition, a child may match although its parent does not.
  * @param {Filter} filter
- * @param {{version?: number}} status
  * @returns {Filter}
  */
-export function folded(filter, { version = 0 }) {
+export function folded(filter) {
   const hasCondition = Object.entries(filter).some(([name, value]) => value && name !== "since");
-  return hasCondition || version < SINCE ? filter : { ...filter, roots: "true" };
+  return hasCondition ? filter : { ...filter, roots: "true" };
 }
 
 /**

@@ -1,6 +1,6 @@
 // The end of the output of an attempt, which grows while the attempt runs.
 
-import { Refused, ask, enc, reason } from "./api.js";
+import { ask, enc, reason } from "./api.js";
 import { counted } from "./words.js";
 
 /** @typedef {{from: number, until: number, bytes: ArrayBuffer, isLast: boolean, isRemoved: boolean}} Part */
@@ -41,7 +41,7 @@ export class Log {
   async follow() {
     try {
       for (let request = 0; request < REQUESTS_MAX && !this.isComplete; request += 1) {
-        const part = await (this.hasAnswer ? this.#read(`offset=${this.end}`) : this.#readTail());
+        const part = await (this.hasAnswer ? this.#read(`offset=${this.end}`) : this.#read(`tail_bytes=${TAIL}`));
         [this.end, this.isComplete, this.hasAnswer, this.error] = [part.until, part.isLast, true, ""];
         this.isRemoved = part.isRemoved;
         if (part.from === part.until) break;
@@ -90,14 +90,6 @@ export class Log {
   /** Returns all bytes that the node has. */
   async whole() {
     return (await ask(this.path, { wait: DOWNLOAD_MAX })).blob();
-  }
-
-  /** A node of an older release refuses the parameter, and is read from the beginning. */
-  #readTail() {
-    return this.#read(`tail_bytes=${TAIL}`).catch((error) => {
-      if (error instanceof Refused && error.status === 400) return this.#read("offset=0");
-      throw error;
-    });
   }
 
   /** @param {string} position @returns {Promise<Part>} */
