@@ -31,6 +31,7 @@
 
 pub(crate) mod access;
 mod actors;
+mod client_release;
 mod cluster;
 mod coordination;
 mod keys;

@@ -14,9 +14,9 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::router::HttpRouter;
 use super::{budget, panics, stale, streams, time_limit};
-use crate::http::HttpState;
 use crate::http::access::admission::{self, ClientAdmission, Exempt};
 use crate::http::access::{guard, origins};
+use crate::http::{HttpState, client_release};
 
 /// The settings of the steps for one listener.
 pub(crate) struct Entrance {
@@ -40,6 +40,7 @@ impl Entrance {
         // Checks the client's token.
         let next = |request| admission::admit(state, admission, request, next);
         let next = |request| budget::charge_response(&state.budget, request, next);
+        let next = |request| client_release::check(request, next);
         // Handles CORS for the web UI of other nodes.
         let next = |request| origins::share(state, is_guarded, request, next);
         // Refuses requests that a browser sends for another web site.
