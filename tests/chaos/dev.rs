@@ -16,7 +16,7 @@ use crate::support::{BINARY, Running, Turn, comes_true, command, tenure};
 #[test]
 fn chaos_prints_the_faults_of_its_seed_and_the_cluster_recovers() {
     let (_turn, home) = (Turn::take(), tempfile::tempdir().unwrap());
-    let mut dev = command(&["dev", "--chaos", "kill,stop", "--seed", "7"], home.path());
+    let mut dev = command(&["dev", "--chaos", "kill,shutdown", "--seed", "7"], home.path());
     let mut dev = Running(dev.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut notes = BufReader::new(dev.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(notes.any(|line| line.contains("--seed 7")));

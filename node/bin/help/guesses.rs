@@ -41,9 +41,13 @@ fn tip_for_other_program(path: &str, word: &str) -> Option<String> {
 
 /// Returns the tips for an unexpected argument. `words` has all arguments after `tenure`.
 pub(super) fn argument_tips(tenure: &Command, words: &[String], argument: &str) -> Vec<String> {
-    let (_, path) = innermost(tenure, words);
+    let (command, path) = innermost(tenure, words);
     let name = if argument.starts_with('-') { argument.trim_start_matches('-') } else { "VALUE" };
-    tips_from(ARGUMENTS, &format!("{path}{name}"))
+    let exists = |flag: &str| command.get_arguments().any(|it| it.get_long() == Some(flag));
+    let flags = SPELLINGS.iter().filter(|(guesses, flag)| guesses.split(", ").any(|it| it == name) && exists(flag));
+    let mut tips = tips_from(ARGUMENTS, &format!("{path}{name}"));
+    tips.extend(flags.map(|(_, flag)| format!("use '--{flag}'")));
+    tips
 }
 
 /// Returns the subcommand that the words name, and its path with a blank after each name.
@@ -62,6 +66,28 @@ fn tips_from(table: &[(&str, &str, &str)], guess: &str) -> Vec<String> {
     let rows = table.iter().filter(|(guesses, ..)| guesses.split(", ").any(|known| known == guess));
     rows.map(|(_, purpose, line)| format!("to {purpose}, use '{line}'")).collect()
 }
+
+/// The names that other tools give to a flag, and its name here. A row applies to each command that has this flag.
+pub(super) const SPELLINGS: &[(&str, &str)] = &[
+    ("depends-on", "after"),
+    ("eta", "at"),
+    ("time-limit", "attempt-timeout"),
+    ("max-retry-delay", "backoff-max"),
+    ("cpus-per-task", "cpus"),
+    ("dryrun", "dry-run"),
+    ("interval", "every"),
+    ("chdir, cwd, directory", "folder"),
+    ("gpus-per-task", "gpus"),
+    ("countdown", "in"),
+    ("arg-file", "input"),
+    ("job-name", "job"),
+    ("at-once, max-procs", "jobs"),
+    ("mem", "memory"),
+    ("on-failure-type", "on-failure-kind"),
+    ("input", "payload"),
+    ("basefile, transferfile", "send"),
+    ("header", "task-header"),
+];
 
 /// Guessed arguments, in the form of [`GUESSES`]. A flag has no dashes here, and `VALUE` is any other argument.
 pub(super) const ARGUMENTS: &[(&str, &str, &str)] = &[

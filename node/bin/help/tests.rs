@@ -180,6 +180,22 @@ fn every_known_guess_names_a_valid_command() {
 }
 
 #[test]
+fn another_spelling_of_a_flag_gets_our_name() {
+    let mut tenure = Cli::command();
+    for (guesses, flag) in guesses::SPELLINGS {
+        let has_flag = |verb: &&str| {
+            let command = verb.split(' ').fold(&tenure, |command, name| command.find_subcommand(name).unwrap());
+            command.get_arguments().any(|it| it.get_long() == Some(*flag))
+        };
+        let verb = ["submit", "map", "schedule set"].into_iter().find(has_flag).unwrap();
+        for guess in guesses.split(", ") {
+            let text = refusal(&mut tenure, &format!("{verb} --{guess}"));
+            assert!(text.contains(&format!("use '--{flag}'")), "{text}");
+        }
+    }
+}
+
+#[test]
 fn every_known_argument_names_a_valid_command() {
     let mut tenure = Cli::command();
     for (guesses, _, line) in guesses::ARGUMENTS {

@@ -25,7 +25,7 @@ pub(crate) struct HookArgs {
     #[arg(help_heading = headings::HOOK)]
     on_failure: Option<String>,
     /// Submit one task of this type after a failure, with the failure as its input
-    #[arg(long, group = "hook", value_name = "KIND", alias = "on-failure-type", help_heading = headings::HOOK)]
+    #[arg(long, group = "hook", value_name = "KIND", help_heading = headings::HOOK)]
     on_failure_kind: Option<String>,
     /// Run the hook only on nodes with this label; may be repeated
     #[arg(long, requires = "hook", value_parser = parse::label, value_name = "KEY=VALUE")]

@@ -30,7 +30,7 @@ pub(crate) struct TaskOptionArgs {
     retry: RetryFlags,
     /// Time limit for each attempt. A command that exceeds it receives SIGTERM, and SIGKILL at most two seconds later
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
+    #[arg(help_heading = headings::RETRIES)]
     attempt_timeout: Option<Duration>,
     /// Run each task at most once. If its worker dies, the task ends as `lost` instead of running again
     #[arg(long, help_heading = headings::RETRIES)]
@@ -41,11 +41,11 @@ pub(crate) struct TaskOptionArgs {
     queue: bool,
     /// Do not start a task before this time: `02:00`, `2026-12-24 02:00`, or a time with a UTC offset
     #[arg(long, value_parser = parse::date, value_name = "DATE", conflicts_with = "start_in")]
-    #[arg(alias = "eta", help_heading = headings::SCHEDULING)]
+    #[arg(help_heading = headings::SCHEDULING)]
     at: Option<UnixTime>,
     /// Do not start a task until this long after its submission
     #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
-    #[arg(visible_alias = "delay", alias = "countdown", help_heading = headings::SCHEDULING)]
+    #[arg(visible_alias = "delay", help_heading = headings::SCHEDULING)]
     start_in: Option<Duration>,
     /// Fail a task if it has not finished by this time, or this long after its submission
     #[arg(long, value_parser = parse::when, value_name = "DATE|TIME", help_heading = headings::SCHEDULING)]
@@ -130,14 +130,14 @@ pub(crate) fn note_short_keep(keep: Option<Duration>, output: &Output) {
 pub(crate) struct AskedResources {
     /// Number of CPUs that each task reserves on its worker
     #[arg(long, value_parser = whole_number, value_name = "N")]
-    #[arg(alias = "cpus-per-task", help_heading = headings::RESOURCES)]
+    #[arg(help_heading = headings::RESOURCES)]
     cpus: Option<u64>,
     /// Memory that each task reserves on its worker, such as 8GiB; a command that uses more is stopped
-    #[arg(long, value_parser = parse::memory, value_name = "SIZE", alias = "mem", help_heading = headings::RESOURCES)]
+    #[arg(long, value_parser = parse::memory, value_name = "SIZE", help_heading = headings::RESOURCES)]
     memory: Option<u64>,
     /// Number of GPUs that each task gets for its exclusive use
     #[arg(long, value_parser = whole_number, value_name = "N")]
-    #[arg(alias = "gpus-per-task", help_heading = headings::RESOURCES)]
+    #[arg(help_heading = headings::RESOURCES)]
     gpus: Option<u64>,
     /// Amount of a custom resource that each task reserves on its worker, such as `licence=1`; may be repeated
     #[arg(long, value_parser = parse::resource, value_name = "NAME=N", help_heading = headings::RESOURCES)]

@@ -79,7 +79,7 @@ pub(super) struct SubmissionArgs {
     hook: HookArgs,
     /// Start the task when these tasks have succeeded; it fails if one of them finishes without a result
     #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]")]
-    #[arg(alias = "depends-on", help_heading = headings::SCHEDULING)]
+    #[arg(help_heading = headings::SCHEDULING)]
     after: Vec<TaskName>,
     /// Start the task when these tasks have finished, whether or not they succeeded
     #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]

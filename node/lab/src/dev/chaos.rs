@@ -13,10 +13,8 @@ pub(super) enum FaultName {
     /// All nodes crash together
     KillAll,
     /// One node shuts down gracefully
-    #[value(alias = "stop")]
     Shutdown,
     /// One node is frozen
-    #[value(alias = "freeze")]
     Pause,
     /// A minority of the nodes cannot reach the others
     Partition,

@@ -112,7 +112,7 @@ use crate::tasks::sending::Uploader;
 pub struct Args {
     /// Run the lines as a job with this name. The job keeps running if this program exits; repeat the command to resume
     /// it
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), alias = "job-name")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     job: Option<String>,
     /// Exit as soon as the cluster has received all lines of the job
     #[arg(long, requires = "job", conflicts_with = "results")]
@@ -126,7 +126,7 @@ pub struct Args {
     after_any: Vec<String>,
     /// Maximum number of tasks in progress at the same time [default: 256, or no limit with --job]
     #[arg(short, long, value_name = "N", value_parser = at_a_time)]
-    #[arg(visible_alias = "concurrency", aliases = ["at-once", "max-procs"])]
+    #[arg(visible_alias = "concurrency")]
     jobs: Option<NonZeroU32>,
     /// Stop when this many lines have failed, and cancel the remaining lines
     #[arg(long, value_name = "N")]

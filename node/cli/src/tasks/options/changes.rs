@@ -17,7 +17,7 @@ use crate::tasks::options::headings;
 pub(crate) struct OptionChanges {
     /// New time limit for each attempt; 0s removes the limit
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
+    #[arg(help_heading = headings::RETRIES)]
     attempt_timeout: Option<Duration>,
     #[command(flatten)]
     retry: RetryFlags,
@@ -31,7 +31,7 @@ pub(crate) struct OptionChanges {
     #[arg(long, value_parser = name, value_name = "KEY", help_heading = headings::RESOURCES)]
     without_label: Vec<String>,
     /// Add or replace a header; may be repeated
-    #[arg(long = "task-header", alias = "header", value_parser = header, value_name = "NAME=VALUE")]
+    #[arg(long = "task-header", value_parser = header, value_name = "NAME=VALUE")]
     #[arg(help_heading = headings::RECORD)]
     headers: Vec<(String, String)>,
     /// Remove this header; may be repeated

@@ -30,7 +30,7 @@ pub(crate) struct CommandOptions {
     /// Run the command in this directory, on a node that has it [default: the current directory; on a node that lacks
     /// it, a program from PATH runs in an empty directory]
     #[arg(long, value_name = "FOLDER")]
-    #[arg(visible_alias = "workdir", aliases = ["chdir", "cwd", "directory"], help_heading = headings::ENVIRONMENT)]
+    #[arg(visible_alias = "workdir", help_heading = headings::ENVIRONMENT)]
     folder: Option<PathBuf>,
     /// Set an environment variable for the command and its hook. NAME without a value passes on the value from your own
     /// environment; may be repeated

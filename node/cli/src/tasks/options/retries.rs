@@ -19,7 +19,7 @@ pub(super) struct RetryFlags {
     backoff: Option<Duration>,
     /// Maximum retry delay; set it to the value of --backoff for a constant delay
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(alias = "max-retry-delay", help_heading = headings::RETRIES)]
+    #[arg(help_heading = headings::RETRIES)]
     backoff_max: Option<Duration>,
     /// Random variation of the retry delay: `quarter` turns 8s into 8 to 10s, `full` turns it into 0 to 8s, and `none`
     /// leaves it unchanged [default: quarter]

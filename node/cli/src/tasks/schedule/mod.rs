@@ -106,7 +106,7 @@ pub struct AddScheduleArgs {
     tz: Option<String>,
     /// Run at this fixed interval instead of following a cron expression
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
-    #[arg(alias = "interval", help_heading = headings::TIMES)]
+    #[arg(help_heading = headings::TIMES)]
     every: Option<Duration>,
     #[command(flatten)]
     flags: ScheduleFlags,
@@ -115,7 +115,7 @@ pub struct AddScheduleArgs {
     #[arg(conflicts_with_all = ["command", "folder", "env", "send", "returned"])]
     kind: Option<String>,
     /// Input of the task, with --kind
-    #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command", alias = "input")]
+    #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command")]
     payload: Option<String>,
     #[command(flatten)]
     command_options: CommandOptions,

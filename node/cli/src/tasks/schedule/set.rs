@@ -44,7 +44,7 @@ pub struct Args {
     tz: Option<String>,
     /// New fixed interval between runs
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
-    #[arg(alias = "interval", help_heading = headings::TIMES)]
+    #[arg(help_heading = headings::TIMES)]
     every: Option<Duration>,
     /// Remove these settings, which are named after their flags, such as `on-failure` or `retries`
     #[arg(long, value_parser = PossibleValuesParser::new(CLEARABLE.iter().map(|(flag, _)| *flag)))]
@@ -57,7 +57,7 @@ pub struct Args {
     #[arg(conflicts_with_all = ["command", "folder", "env", "send", "returned"])]
     kind: Option<String>,
     /// New input of the task
-    #[arg(long, value_name = "TEXT", conflicts_with = "command", alias = "input")]
+    #[arg(long, value_name = "TEXT", conflicts_with = "command")]
     payload: Option<String>,
     #[command(flatten)]
     command_options: CommandOptions,

@@ -35,7 +35,6 @@ use crate::tasks::options::headings;
 pub(crate) struct FileOptions {
     /// Copy this file or directory, at most 1 GiB, into a private working directory of the command; may be repeated
     #[arg(long, value_name = "PATH", conflicts_with = "folder", help_heading = headings::ENVIRONMENT)]
-    #[arg(aliases = ["basefile", "transferfile"])]
     pub(crate) send: Vec<PathBuf>,
     /// Copy this file or directory from the command's private working directory into the current directory when the
     /// command has succeeded; may be repeated

@@ -14,7 +14,7 @@ pub(super) struct OfferArgs {
     #[arg(long, value_name = "COUNT", help_heading = headings::OFFER)]
     cpus: Option<u64>,
     /// Memory to offer to tasks that request memory, such as 16GiB
-    #[arg(long, value_parser = parse::memory, value_name = "SIZE", alias = "mem", help_heading = headings::OFFER)]
+    #[arg(long, value_parser = parse::memory, value_name = "SIZE", help_heading = headings::OFFER)]
     memory: Option<u64>,
     /// Number of GPUs to offer. The worker uses the first GPUs in CUDA_VISIBLE_DEVICES, or else GPUs 0, 1 and so on
     #[arg(long, value_name = "COUNT", help_heading = headings::OFFER)]

@@ -15,7 +15,7 @@ use crate::tasks::options::{CommandOptions, headings};
 #[command(group(clap::ArgGroup::new("table").multiple(true)))]
 pub(crate) struct InputArgs {
     /// Read the lines from this file instead of stdin
-    #[arg(long, value_name = "FILE", alias = "arg-file", help_heading = headings::INPUT)]
+    #[arg(long, value_name = "FILE", help_heading = headings::INPUT)]
     pub(super) input: Option<PathBuf>,
     /// Read lines that end with NUL instead of a newline, as `find -print0` writes them
     #[arg(short = '0', long, conflicts_with_all = ["csv", "tsv", "colsep", "no_quotes", "header", "encoding"])]
@@ -57,7 +57,7 @@ pub(crate) struct InputArgs {
     #[arg(long, conflicts_with_all = ["command", "folder", "env", "send", "returned", "paths"], visible_alias = "type")]
     pub(super) kind: Option<String>,
     /// Print the command for each line without running it; this needs no cluster
-    #[arg(long, alias = "dryrun")]
+    #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) command_options: CommandOptions,

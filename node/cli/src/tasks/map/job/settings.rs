@@ -22,7 +22,7 @@ pub struct SetJobArgs {
     /// Name of the job
     name: String,
     /// Maximum number of tasks that run concurrently
-    #[arg(short, long, value_name = "N", value_parser = at_a_time, visible_alias = "concurrency", alias = "at-once")]
+    #[arg(short, long, value_name = "N", value_parser = at_a_time, visible_alias = "concurrency")]
     jobs: Option<NonZeroU32>,
     /// Priority of the job's unfinished tasks and of later retries; tasks with a higher priority start first
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
