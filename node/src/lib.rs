@@ -246,10 +246,10 @@ pub use protocol::profile::Profile;
 pub use protocol::state::bounds::Quota;
 pub use protocol::state::{
     Delivery, Expect, Holding, Jitter, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
-    LimitView, Missed, NodeView, Offer, Overlap, PauseView, PrefixQuota, Rate, ReleaseCause, Remedy, Resources,
-    RightId, RightKind, RightLine, Room, Schedule, ScheduleView, SessionView, SetLine, ShardGrant, ShardMember,
+    LimitView, Missed, Overlap, PauseView, PrefixQuota, Rate, ReleaseCause, Remedy, Resources, RightId, RightKind,
+    RightLine, Room, Schedule, ScheduleDefinition, ScheduleDetails, SessionView, SetLine, ShardGrant, ShardMember,
     ShardSet, StepChildren, StepKind, StepOutcome, StepRecord, Submitted, TaskChanges, TaskLimits, TaskPlan, TaskSpec,
-    TaskStage, TaskState, TaskView, Timing, TokenView, When,
+    TaskStage, TaskState, TaskView, Timing, TokenView, When, WorkerOffer, WorkerView,
 };
 pub use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
 pub use protocol::{Attempt, Epoch, Fence, Incarnation, JobId, NodeId, Revision, SessionId, TaskId, UnixTime};

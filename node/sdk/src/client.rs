@@ -29,8 +29,8 @@ use futures_util::future::BoxFuture;
 use protocol::client::{CallWork, Consistency};
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, ClientEnd, NodeView, OpenSession, Operation, PrefixQuota, Query, RightId, RightLine, Room, SessionView,
-    Summary, TaskView, UnexpectedAnswer,
+    Answer, ClientEnd, OpenSession, Operation, PrefixQuota, Query, RightId, RightLine, Room, SessionView, Summary,
+    TaskView, UnexpectedAnswer, WorkerView,
 };
 use protocol::version::Version;
 use protocol::{NodeId, Profile, SessionId, TaskId};
@@ -359,7 +359,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn nodes(&self) -> Result<Vec<NodeView>, Error> {
+    pub async fn nodes(&self) -> Result<Vec<WorkerView>, Error> {
         Ok(self.read(Query::Nodes).await?.try_into()?)
     }
 

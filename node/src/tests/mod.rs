@@ -108,7 +108,7 @@ impl TaskHandler for Charge {
     async fn run(&self, cx: &TaskCx, customer: String) -> Result<(), TaskError> {
         let number = cx.attempt().number;
         cx.undo::<Refund>(format!("{customer} {number}")).await?;
-        cx.undo_with_resources(crate::TaskSpec::new(Refund::NAME, r#""the fee""#), [("cpus", 1)]).await?;
+        cx.undo_by(cx.client().submit::<Refund>("the fee".into()).cpus(1)).await?;
         self.0.lock().push(format!("charge {customer} {number}"));
         if number == 1 { Err(TaskError::retry("declined")) } else { Ok(()) }
     }

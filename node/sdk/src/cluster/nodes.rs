@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt as _};
 use protocol::SessionId;
-use protocol::state::{NodeView, Query};
+use protocol::state::{Query, WorkerView};
 
 use crate::client::{Client, long};
 use crate::error::Error;
@@ -58,14 +58,14 @@ pub struct NodeSessions {
 #[non_exhaustive]
 pub enum NodeEvent {
     /// All nodes that have a session. This is the first event.
-    Snapshot(Vec<NodeView>),
+    Snapshot(Vec<WorkerView>),
     /// The node opened a session. After a restart, the node opens a new one.
-    Up(NodeView),
+    Up(WorkerView),
     /// The node changed what it offers: its labels, slots or task types.
-    Changed(NodeView),
+    Changed(WorkerView),
     /// The node's session ended, because the node shut down, restarted, or did not respond for too long. The attempts
     /// that ran on the node have ended, too.
-    Down(NodeView),
+    Down(WorkerView),
 }
 
 /// # Node membership
@@ -110,7 +110,7 @@ impl std::fmt::Debug for NodeSessions {
 struct Following {
     client: Client,
     /// The last list that was reported; `None` before the first one.
-    known: Option<Vec<NodeView>>,
+    known: Option<Vec<WorkerView>>,
     /// The events that the stream has not returned yet.
     ready: VecDeque<NodeEvent>,
 }
@@ -125,7 +125,7 @@ impl Following {
             let query = match &following.known {
                 None => Query::Nodes,
                 // The query waits until the checksum of the cluster's list differs from the checksum of the known list.
-                Some(known) => Query::AwaitNodes { known: NodeView::sum(known) },
+                Some(known) => Query::AwaitNodes { known: WorkerView::sum(known) },
             };
             match long(&following.client, query).await.and_then(|answer| Ok(answer.try_into()?)) {
                 Ok(now) => following.learn(now),
@@ -134,7 +134,7 @@ impl Following {
         }
     }
 
-    fn learn(&mut self, now: Vec<NodeView>) {
+    fn learn(&mut self, now: Vec<WorkerView>) {
         match self.known.replace(now.clone()) {
             None => self.ready.push_back(NodeEvent::Snapshot(now)),
             Some(before) => self.ready.extend(differences(before, now)),
@@ -143,8 +143,8 @@ impl Following {
 }
 
 /// Returns the events that lead from one list to the other. Sessions that ended come first.
-fn differences(before: Vec<NodeView>, now: Vec<NodeView>) -> impl Iterator<Item = NodeEvent> {
-    let by_session = |views: Vec<NodeView>| -> BTreeMap<SessionId, NodeView> {
+fn differences(before: Vec<WorkerView>, now: Vec<WorkerView>) -> impl Iterator<Item = NodeEvent> {
+    let by_session = |views: Vec<WorkerView>| -> BTreeMap<SessionId, WorkerView> {
         views.into_iter().map(|view| (view.session, view)).collect()
     };
     let (mut before, now) = (by_session(before), by_session(now));
@@ -162,15 +162,15 @@ fn differences(before: Vec<NodeView>, now: Vec<NodeView>) -> impl Iterator<Item 
 mod tests {
     use std::time::Duration;
 
-    use protocol::state::Offer;
+    use protocol::state::WorkerOffer;
     use protocol::{Incarnation, NodeId};
 
     use super::*;
 
-    fn view(session: u64, slots: u32, assigned: u32) -> NodeView {
+    fn view(session: u64, slots: u32, assigned: u32) -> WorkerView {
         let (node, incarnation, session) = (NodeId(session / 10), Incarnation(session), SessionId(session));
-        let offer = Offer { slots, ..Offer::default() };
-        NodeView { node, incarnation, session, offer, ttl: Duration::from_secs(3), assigned }
+        let offer = WorkerOffer { slots, ..WorkerOffer::default() };
+        WorkerView { node, incarnation, session, offer, ttl: Duration::from_secs(3), assigned }
     }
 
     #[test]

@@ -105,21 +105,6 @@ impl Client {
         self.replay_named(tasks, changes, None, Vec::new()).await
     }
 
-    /// Like [`Self::replay_tasks`], but changes the resources that the replays request, for example to
-    /// `[("memory", 16 << 30)]`. An amount of zero removes that resource, and resources that you do not name keep their
-    /// amounts. If a task has already been replayed, the existing replay is not changed.
-    ///
-    /// # Errors
-    ///
-    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] for an invalid name or amount.
-    pub async fn replay_tasks_with_resources(
-        &self,
-        tasks: &[TaskId],
-        amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
-    ) -> Result<Vec<Submitted>, Error> {
-        self.replay_tasks_with(tasks, TaskChanges::new().resources(amounts)).await
-    }
-
     /// Like [`Self::replay_tasks`], but runs the named step and all later steps again, regardless of their stored
     /// outcomes. The steps keep their idempotency keys, unless a step was undone. If a task has already been replayed,
     /// the existing replay is not changed.

@@ -3,9 +3,8 @@
 //! The methods of `Client` are the API for applications. The free functions below them use the complete form of a
 //! schedule, with all options of its task, and also serve the HTTP server.
 //!
-//! A `Schedule` is the short form, and a `ScheduleDefinition` the complete one. When they are read back with their name
-//! and their status, they are a `ScheduleView` and `ScheduleDetails`. The client computes the first scheduled time
-//! (*tick*), and sends it along as `next`.
+//! A `Schedule` is the short form, and a `ScheduleDefinition` the complete one. `ScheduleDetails` adds the name and the
+//! status. The client computes the first scheduled time (*tick*), and sends it along as `next`.
 
 use std::time::SystemTime;
 
@@ -13,7 +12,7 @@ use api::cron;
 use api::cron::Cron;
 use protocol::state::{
     Answer, Operation, Query, RunSurvey, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
-    ScheduleRange, ScheduleView, Timing,
+    ScheduleRange, Timing,
 };
 use protocol::{TaskId, UnixTime};
 
@@ -43,7 +42,11 @@ impl Client {
     /// # Errors
     ///
     /// [`Error::Invalid`] if the cron expression, the time zone or the interval is invalid; see [`Error`].
-    pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
+    pub async fn set_schedule(
+        &self,
+        name: impl Into<String>,
+        schedule: impl Into<ScheduleDefinition>,
+    ) -> Result<(), Error> {
         define(self, name.into(), schedule.into()).await
     }
 
@@ -69,8 +72,8 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
-        Ok(read(self, ScheduleRange::page(after, limit)).await?.into_iter().map(ScheduleView::from).collect())
+    pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleDetails>, Error> {
+        read(self, ScheduleRange::page(after, limit)).await
     }
 
     /// Returns the schedule with this name.
@@ -78,8 +81,8 @@ impl Client {
     /// # Errors
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
-    pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleView, Error> {
-        named(self, &name.into()).await.map(ScheduleView::from)
+    pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleDetails, Error> {
+        named(self, &name.into()).await
     }
 
     /// Removes a schedule. Tasks that it has already submitted continue.
@@ -106,7 +109,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn resume_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
-        let ScheduleView { name, schedule, .. } = self.schedule(name).await?;
+        let ScheduleDetails { name, schedule, .. } = self.schedule(name).await?;
         let next = first_tick(self, &schedule.timing)?;
         self.change_schedule(ScheduleOperation::Resume { name, next }).await.map(drop)
     }

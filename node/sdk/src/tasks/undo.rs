@@ -68,21 +68,6 @@ impl TaskCx {
     ///
     /// See [`TaskCx::undo`].
     pub async fn undo_with(&self, by: TaskSpec) -> Result<(), Error> {
-        self.undo_with_resources(by, Vec::<(String, u64)>::new()).await
-    }
-
-    /// Like [`TaskCx::undo_with`], but for an undo task that requests resources, such as `[("gpus", 1)]`.
-    ///
-    /// # Errors
-    ///
-    /// See [`TaskCx::undo`].
-    pub async fn undo_with_resources(
-        &self,
-        by: TaskSpec,
-        amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>,
-    ) -> Result<(), Error> {
-        let mut by = TaskDefinition::from(by);
-        by.options.resources = amounts.into_iter().collect();
-        self.client().undo_attempt(self.task(), self.fence(), by).await
+        self.client().undo_attempt(self.task(), self.fence(), TaskDefinition::from(by)).await
     }
 }

@@ -280,12 +280,12 @@ fn watch_members(state: &HttpState, client: Client) -> HandlerResult {
     let permit = state.streams.take()?;
     Ok(permit.respond(client.members().map(|event| match event {
         Ok(NodeEvent::Snapshot(all)) => {
-            let members = all.into_iter().map(|view| types::Member::from(&WorkerView::from(view))).collect();
+            let members = all.into_iter().map(|view| types::Member::from(&view)).collect();
             named("snapshot", &Members { schema: Schema, epoch: None, members })
         }
-        Ok(NodeEvent::Up(view)) => named("up", &types::Member::from(&WorkerView::from(view))),
-        Ok(NodeEvent::Changed(view)) => named("changed", &types::Member::from(&WorkerView::from(view))),
-        Ok(NodeEvent::Down(view)) => named("down", &types::Member::from(&WorkerView::from(view))),
+        Ok(NodeEvent::Up(view)) => named("up", &types::Member::from(&view)),
+        Ok(NodeEvent::Changed(view)) => named("changed", &types::Member::from(&view)),
+        Ok(NodeEvent::Down(view)) => named("down", &types::Member::from(&view)),
         Ok(other) => {
             named("problem", &Diagnostic::new(Code::Internal, format!("unknown event: {other:?}")).to_problem())
         }

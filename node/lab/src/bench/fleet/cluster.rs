@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::client::Cluster;
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use protocol::state::NodeView;
+use protocol::state::WorkerView;
 
 use crate::bench::rig::{NODES, Rig};
 
@@ -75,10 +75,10 @@ impl Fleet {
     }
 
     /// Returns the sessions of the healthy nodes.
-    pub(super) async fn sessions(&self) -> Result<BTreeMap<usize, NodeView>, Diagnostic> {
+    pub(super) async fn sessions(&self) -> Result<BTreeMap<usize, WorkerView>, Diagnostic> {
         let views = self.rig.client.nodes().await?;
         let processes = self.rig.own()?;
-        let mut by_label: BTreeMap<String, NodeView> =
+        let mut by_label: BTreeMap<String, WorkerView> =
             views.into_iter().map(|view| (view.offer.label.clone(), view)).collect();
         Ok(self.healthy.iter().filter_map(|&index| Some((index, by_label.remove(processes.label(index))?))).collect())
     }

@@ -10,7 +10,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use api::diagnostic::{Code, Diagnostic};
-use protocol::state::NodeView;
+use protocol::state::WorkerView;
 
 use super::cluster::Fleet;
 use crate::bench::figure::Figure;
@@ -19,7 +19,7 @@ use crate::bench::figure::Figure;
 pub(super) struct PhaseBaseline {
     epoch: u64,
     /// The last known session of each node.
-    sessions: BTreeMap<usize, NodeView>,
+    sessions: BTreeMap<usize, WorkerView>,
     /// The number of bytes of each node's log that have been read.
     read_bytes: BTreeMap<usize, u64>,
     /// The ids of the nodes that a healthy node has reported as dead.

@@ -125,16 +125,6 @@ impl Job {
         self.calls.retry(&WantedRetry { with_lost: true, ..WantedRetry::default() }).await
     }
 
-    /// Like [`Self::retry`], but changes the resources that the retried tasks request, for example to
-    /// `[("memory", 16 << 30)]`. An amount of zero removes that resource, and resources that you do not name keep their
-    /// amounts.
-    pub async fn retry_with_resources(
-        &self,
-        amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
-    ) -> Result<u64, Error> {
-        self.retry_with(TaskChanges::new().resources(amounts)).await
-    }
-
     /// Runs the tasks with these numbers again, even if they succeeded, and returns how many were retried. Tasks that
     /// have not finished are skipped.
     ///

@@ -70,7 +70,7 @@ async fn a_retry_replaces_the_amounts_that_it_names() {
     assert_eq!(rig.asked(2).await, json!({ "cpus": 2, "memory": 2_048, "gpus": 1 }));
 
     rig.cancel(2).await;
-    assert_eq!(job.retry_with_resources([("gpus", 0)]).await, Ok(1));
+    assert_eq!(job.retry_with(crate::TaskChanges::new().resources([("gpus", 0)])).await, Ok(1));
     assert_eq!(rig.asked(3).await, json!({ "cpus": 2, "memory": 2_048 }));
 }
 
@@ -115,7 +115,10 @@ async fn a_replay_replaces_the_amounts_that_it_names_unless_it_exists() {
     assert_eq!(rig.asked(2).await, json!({ "cpus": 2, "gpus": 1 }));
 
     rig.cancel(2).await;
-    unlimited(&rig.fixture).replay_tasks_with_resources(&[TaskId(2)], [("gpus", 0), ("memory", 2_048)]).await.unwrap();
+    unlimited(&rig.fixture)
+        .replay_tasks_with(&[TaskId(2)], crate::TaskChanges::new().resources([("gpus", 0), ("memory", 2_048)]))
+        .await
+        .unwrap();
     assert_eq!(rig.asked(3).await, json!({ "cpus": 2, "memory": 2_048 }));
 }
 
