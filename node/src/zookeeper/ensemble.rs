@@ -57,17 +57,8 @@ fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensembl
     let open_files = platform::system().open_files().unwrap_or(0);
     let synced_followers = status.heard.len().saturating_sub(1);
     let is_observer = |member: &Member| member.part == Part::Learner && member.presence == Presence::Alive;
-    let (version, observers) = (status.version, node.members().into_iter().filter(is_observer).count());
-    EnsembleView {
-        service,
-        version,
-        mode,
-        voters,
-        synced_followers,
-        observers,
-        open_files,
-        max_open_files: open_files::limit(),
-    }
+    let observers = node.members().into_iter().filter(is_observer).count();
+    EnsembleView { service, mode, voters, synced_followers, observers, open_files, max_open_files: open_files::limit() }
 }
 
 /// The time between two checks of the node.

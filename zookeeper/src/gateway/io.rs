@@ -8,7 +8,6 @@ use bytes::Bytes;
 use protocol::client::CallWork;
 use protocol::replica::TreeNews;
 use protocol::state::Answer;
-use protocol::version::Version;
 
 use crate::jaas::Users;
 use crate::wire::{FRAME_MAX, Password};
@@ -121,8 +120,6 @@ pub enum Effect {
 pub struct EnsembleView {
     /// The requests that this node can serve.
     pub service: Service,
-    /// The version of the cluster.
-    pub version: Version,
     /// Its role.
     pub mode: ServerMode,
     /// The addresses at which the voters reach each other.

@@ -33,9 +33,9 @@
 
 use std::time::Duration;
 
-use protocol::state::bounds::TreeLimits;
 use protocol::state::{Answer, Refused, TreeBatch, TreeOperation, TreeResult};
 use protocol::text::{MAX_QUOTE, abridged};
+use protocol::wire::MAX_TREE_COMMAND;
 use protocol::{Revision, SessionId, state};
 
 use super::batch::{BatchLimits, NextSend, PendingWrite, RequestBatch};
@@ -226,7 +226,7 @@ impl Gateway {
         recorded: state::Connection,
     ) -> bool {
         // The size limit for the first write: a whole command of the log, less the space for the caller's identities.
-        let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_RESERVE;
+        let first_write = MAX_TREE_COMMAND - IDENTITIES_RESERVE;
         // Read points save time but cost memory. They are used only while memory is plentiful, so that they never cause
         // a connection to be closed.
         let read_points = if self.bytes < self.config.max_bytes / 4 { READ_POINTS_MAX } else { 0 };

@@ -77,14 +77,10 @@ impl Cluster {
     }
 
     pub fn with(config: Config) -> Self {
-        Self::of_version(Version::NEWEST, config)
-    }
-
-    pub fn of_version(version: Version, config: Config) -> Self {
         let mut state = State::default();
         let register = Command::Register { ttl: Duration::from_secs(3600) };
         let Answer::Registered(writer) = state.apply(ClusterTime(0), &register, &mut Vec::new()) else { panic!() };
-        for version in (2..=version.0).map(Version) {
+        for version in (2..=Version::NEWEST.0).map(Version) {
             state.apply(ClusterTime(0), &Command::Raise { version }, &mut Vec::new());
         }
         let mut cluster = Self {
@@ -119,10 +115,7 @@ impl Cluster {
     }
 
     pub fn serve(&mut self, node: usize, service: Service) {
-        self.step(
-            node,
-            Input::Ensemble(EnsembleView { service, version: self.state.version(), ..EnsembleView::default() }),
-        );
+        self.step(node, Input::Ensemble(EnsembleView { service, ..EnsembleView::default() }));
     }
 
     /// Opens a connection, and sends nothing.

@@ -3,7 +3,6 @@
 use bytes::BytesMut;
 use protocol::state::Caller;
 use protocol::state::bounds::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
-use protocol::version::Version;
 use zookeeper::wire::{Acl, Code, Create, FRAME_MAX, Reply, Request};
 use zookeeper::{Config, Service, acl};
 
@@ -118,9 +117,9 @@ fn too_large_a_reply_is_an_error_and_sets_no_watch() {
 
 #[test]
 fn too_large_a_multi_is_an_error_in_its_place_and_changes_nothing() {
-    let mut cluster = Cluster::of_version(Version::V4, Config::default());
+    let mut cluster = Cluster::with(Config { max_request: 5 << 20, ..Config::default() });
     let client = cluster.connect(0);
-    cluster.send(client, &[create("/a"), Request::Multi(vec![set("/a", 0); 20_000])]);
+    cluster.send(client, &[create("/a"), Request::Multi(vec![set("/a", 0); 200_000])]);
     cluster.settle();
     let seen = cluster.take(client);
     assert!(matches!(seen[..], [Seen::Reply(1, Ok(_)), Seen::Reply(2, Err(Code::MARSHALLING))]));
@@ -140,16 +139,12 @@ fn the_multi_with_the_most_parts_that_fit_into_a_packet_is_executed() {
 }
 
 #[test]
-fn a_large_znode_needs_the_setting_and_an_upgraded_cluster() {
+fn a_large_znode_needs_the_setting() {
     let (large, size) = (Config { max_request: 5 << 20, ..Config::default() }, 4 << 20);
     let mut cluster = Cluster::new();
     let client = cluster.connect(0);
     cluster.send(client, &[set("/", size)]);
     assert!(cluster.is_closed(client) && cluster.has_note("--zookeeper-max-request"));
-
-    let mut cluster = Cluster::of_version(Version::V4, large.clone());
-    let client = cluster.connect(0);
-    assert_eq!(cluster.ask(client, set("/", size)), Err(Code::MARSHALLING));
 
     let mut cluster = Cluster::with(large);
     let client = cluster.connect(0);
