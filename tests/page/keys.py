@@ -26,8 +26,4 @@ def check(browser: Browser, node: str) -> None:
     assert "No keys" not in browser.text()
     browser.click("Next page")
     browser.expect("509/ 1 key")
-
-    browser.intercept("/v1/folders", "Response.json({}, { status: 404 })")
-    browser.go("keys")
-    browser.expect("older release", "cache/ at least 500 keys", "users/ 1 key")
     browser.check_console()

@@ -19,7 +19,7 @@ def check(browser: Browser, node: str) -> None:
     filters(browser, run)
     search(browser, run)
     counts(browser)
-    older_cluster(browser)
+    refused_filter(browser)
     browser.open(f"http://{node}/ui#/kinds")
     send(node, "DELETE", SCHEDULE)
     browser.check_console("/v1/jobs/", "/v1/schedules/")
@@ -76,12 +76,10 @@ def counts(browser: Browser) -> None:
         browser.expect(text, within=".cards")
 
 
-def older_cluster(browser: Browser) -> None:
-    """The list is flat, and a filter that the cluster refuses can be removed."""
-    browser.intercept("/v1/status", "Response.json({ ...await (await real()).json(), version: 8 })")
-    for parameter in ("roots=", "job="):
-        browser.intercept(parameter, "Response.json({ detail: 'upgrade first' }, { status: 400 })")
+def refused_filter(browser: Browser) -> None:
+    """A filter that the cluster refuses can be removed."""
+    browser.intercept("job=", "Response.json({ detail: 'no such filter' }, { status: 400 })")
     browser.go("tasks?job=render")
-    browser.expect("upgrade first")
+    browser.expect("no such filter")
     browser.click("job: render ✕")
     browser.expect("Duration")

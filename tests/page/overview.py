@@ -87,16 +87,11 @@ def unchecked(browser: Browser) -> None:
         ("{ problems: [], omitted: 0, unchecked: [] }", "No problems"),
         ("{ problems: [], omitted: 0, unchecked: ['disks: no answer'] }", "Not checked: disks"),
         ("{ detail: 'too busy' }, { status: 503 }", "could not be checked: too busy"),
-        ("{}, { status: 404 }", "older release"),
     ):
         browser.intercept("/v1/problems", f"Response.json({answer})")
         browser.go("overview")
         browser.expect(text, within="#problems")
         assert ("✓" in browser.text("#problems")) == (text == "No problems")
-    for path, view, text in (("/v1/history", "", "cannot show the tasks"), (":dead", "tasks?state=dead", "Duration")):
-        browser.intercept(path, "Response.json({}, { status: 404 })")
-        browser.go(view)
-        browser.expect(text, "older release")
 
 
 def lose_quorum(browser: Browser, cluster: Cluster) -> None:

@@ -85,7 +85,7 @@ def read(browser: Browser, node: str) -> None:
 
 
 def find_actors(browser: Browser) -> None:
-    """Go from the kinds to the second page of actors, and look one up. Then show a cluster that has none yet."""
+    """Go from the kinds to the second page of actors, and look one up."""
     browser.go("actors")
     for text in ("demo.counter", "Next page", "k49", "← demo.counter"):
         browser.click(text)
@@ -93,10 +93,6 @@ def find_actors(browser: Browser) -> None:
     browser.run(f"document.querySelector('main input').value = decodeURIComponent('{NAME}')")
     browser.run("document.querySelector('main form').requestSubmit()")
     browser.wait(f"document.querySelector('main pre')?.innerText === '{LARGE}'")
-    browser.intercept("/v1/status", "Response.json({ ...await (await real()).json(), version: 5 })")
-    for view, subject in (("actors", "Actors"), ("rights", "Shards")):
-        browser.go(view)
-        browser.expect(f"{subject} need cluster version 6")
 
 
 def change(browser: Browser, node: str, letters: list[str]) -> None:
