@@ -14,16 +14,19 @@
 //!   its `credit`, until a state machine has handled it. This limits the peer's messages in all mailboxes, even if a
 //!   state machine is slow.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use protocol::client::{self, Request, Response};
 use protocol::effects::LocalInput;
 use protocol::message::Body;
 use protocol::permission::{self, SenderKind};
 use protocol::state::{Answer, Refused};
-use protocol::{ClusterId, NodeId, route};
+use protocol::version::Version;
+use protocol::{ClusterId, NodeId, replica, route};
 use ractor::ActorRef;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::connector;
 use crate::election::Views;
@@ -35,7 +38,11 @@ use crate::router::Router;
 /// decides what a refused link means.
 pub(crate) enum ProcessKind {
     /// A node.
-    Node(Views),
+    Node {
+        views: Views,
+        /// Notified when a node of an earlier release is linked.
+        older_node: Arc<Notify>,
+    },
     /// A remote client that no node has accepted yet. The last refusal is shown to callers that wait for a response.
     Outside(watch::Sender<Option<String>>),
     /// A remote client that a node has accepted. Refusals of other addresses do not matter any more.
@@ -61,10 +68,12 @@ pub(crate) async fn run(
 ) {
     let router_guard = CloseRouterOnDrop(outbound.router().clone());
     let mut cluster = ClusterId::NONE;
+    // The generations of the links whose peers run a release that cannot reach the floor.
+    let mut unsupported = BTreeSet::new();
     while let Some((event, credit)) = inbox.take().await {
         // A node has no links to another cluster, but a remote client connects to whichever cluster runs at its
         // addresses. If that has become another cluster, the client's state machine must be told.
-        if !matches!(kind, ProcessKind::Node(_)) {
+        if !matches!(kind, ProcessKind::Node { .. }) {
             let previous_cluster = std::mem::replace(&mut cluster, outbound.links().peers_cluster());
             let is_cluster_replaced = previous_cluster != cluster && previous_cluster != ClusterId::NONE;
             if is_cluster_replaced {
@@ -77,7 +86,12 @@ pub(crate) async fn run(
                 router_guard.0.receive(peer, &body, credit)
             }
             LinkEvent::Message { peer, body, .. } => match Body::decode(&body) {
-                Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => refuse(&outbound, peer, body),
+                Ok(body @ Body::Request(_)) if unsupported.contains(&peer.generation) => {
+                    refuse(&outbound, peer, body, TOO_OLD)
+                }
+                Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => {
+                    refuse(&outbound, peer, body, NO_MEMBER)
+                }
                 Ok(body) => outbound.deliver_held(route::receive(peer.node, peer.incarnation, node, body), credit),
                 Err(error) => {
                     metrics::counter!("tenure_messages_malformed_total").increment(1);
@@ -88,6 +102,18 @@ pub(crate) async fn run(
                     );
                 }
             },
+            LinkEvent::Older { peer, speaks } => {
+                if speaks < Version::FLOOR {
+                    tracing::warn!(target: "actors::gateway", peer = %peer.node, addr = %peer.addr, "the peer's release is too old");
+                    unsupported.insert(peer.generation);
+                }
+                if let ProcessKind::Node { older_node, .. } = &kind
+                    && peer.role.is_node()
+                {
+                    older_node.notify_one();
+                    outbound.deliver(LocalInput::Replica(replica::Input::OlderPeer { node: peer.node, speaks }));
+                }
+            }
             LinkEvent::Up(peer) => {
                 tracing::info!(
                     target: "actors::gateway",
@@ -107,6 +133,7 @@ pub(crate) async fn run(
             }
             LinkEvent::Down { peer, why } => {
                 log_link_down(peer, why);
+                unsupported.remove(&peer.generation);
                 if let Some(connector) = connector.as_ref().filter(|_| peer.role.is_node()) {
                     let _ = connector.cast(connector::Message::LinkDown(peer.node));
                 }
@@ -138,10 +165,9 @@ pub(crate) async fn run(
 }
 
 /// Handles a message that its sender may not send. The sender of a request is told, so that it does not wait.
-fn refuse(outbound: &Outbound, peer: Peer, body: Body) {
+fn refuse(outbound: &Outbound, peer: Peer, body: Body, why: &str) {
     tracing::debug!(target: "actors::gateway", from = %peer.node, role = ?peer.role, "a message is not allowed");
     if let Body::Request(Request { origin, .. }) = body {
-        let why = "this needs a node with the secret of the cluster, and not a worker that has joined with a token";
         let result = Ok(Answer::Refused(Refused::Invalid(why.into())));
         outbound.send(peer.node, Response { origin, leader: None, result }.into());
     }
@@ -167,7 +193,7 @@ impl ProcessKind {
         match self {
             // A node that is in no cluster yet and has reached another cluster was started wrongly. It would wait
             // forever.
-            Self::Node(views) => {
+            Self::Node { views, .. } => {
                 let is_wrong_cluster = matches!(why, Refusal::OtherName { .. } | Refusal::OtherSecret);
                 if is_wrong_cluster && views.mastership.borrow().cluster == ClusterId::NONE {
                     views.fatal.raise(format!("cannot join through {addr}: {why}"));
@@ -198,3 +224,10 @@ fn log_link_down(peer: Peer, why: Closed) {
         tracing::info!(target: "actors::gateway", peer = %peer.node, %incarnation, %addr, ?why, "link down");
     }
 }
+
+/// The refusal of a request that only a member may send.
+const NO_MEMBER: &str =
+    "this needs a node with the secret of the cluster, and not a worker that has joined with a token";
+
+/// The refusal of every request of an unsupported release.
+const TOO_OLD: &str = "this client is too old for the cluster: upgrade it";

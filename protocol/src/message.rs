@@ -36,11 +36,11 @@ pub enum Body {
     Response(client::Response),
     /// Replica to replica: chunks of a snapshot.
     Image(image::Message),
-    /// Master to the node of an external worker. Only sent since version 4.
+    /// Master to the node of an external worker.
     ToOutside(worker::Address, master::ToWorker),
-    /// The node of an external worker to the master. Only sent since version 4.
+    /// The node of an external worker to the master.
     FromOutside(worker::FromOutside),
-    /// Replica to replica: reports about the archive, and its files. Only sent since version 10.
+    /// Replica to replica: reports about the archive, and its files.
     Archive(archive::Message),
 }
 

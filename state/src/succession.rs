@@ -70,25 +70,6 @@ impl State {
         self.tasks.may_take_steps().then(|| self.tasks.open_workflows())
     }
 
-    /// Returns the cluster version with which a successor begins. It may be higher than the present one, to keep out
-    /// older builds. They would accept the fencing token of an inherited grant in a transaction, or start the work that
-    /// is in doubt because they do not know the marks.
-    #[must_use]
-    pub fn successor_version(&self) -> Version {
-        if self.rights.has_grants() {
-            // Older builds would accept the fencing token of an inherited grant.
-            self.version.max(Version::V11)
-        } else if self.tasks.may_take_steps() {
-            // Older builds do not know that the steps of workflows can be in doubt.
-            self.version.max(Version::V9)
-        } else if self.in_doubt() == InDoubt::default() {
-            self.version
-        } else {
-            // Older builds do not know that tasks and schedules can be in doubt.
-            self.version.max(Version::V8)
-        }
-    }
-
     /// Turns the state of a lost cluster into the first state of its successor.
     ///
     /// The successor has one voter and wants as many as the lost cluster did. The lost cluster may have used more
@@ -96,15 +77,19 @@ impl State {
     /// one that the lost cluster has not reached.
     #[doc(hidden)]
     pub fn succeed(&mut self, voter: NodeId, above: impl Fn(u64) -> u64) {
+        // This depends on the version of the lost cluster, so it is read before the rise.
+        let may_take_steps = self.tasks.may_take_steps();
+        // A new cluster has no older nodes, so it begins at the newest version.
+        while self.version < Version::NEWEST {
+            self.raise(self.version.next()).expect("it is the next version");
+        }
         // The id of a session is the revision at which it was opened, so no existing session has a greater id than
         // this.
         let newest_session = SessionId::from(self.revision);
         self.revision = Revision(above(self.revision.0));
-        if self.version >= Version::V11 {
-            // The idempotency keys of the last writes are lost with them, so a repetition of an older write with an
-            // unknown key must be refused. The *floor* is the revision below which keys may have been forgotten.
-            self.idempotency_keys.raise_floor(None, self.revision);
-        }
+        // The idempotency keys of the last writes are lost with them, so a repetition of an older write with an
+        // unknown key must be refused. The *floor* is the revision below which keys may have been forgotten.
+        self.idempotency_keys.raise_floor(None, self.revision);
         // Skip the task ids, too.
         self.tasks.pass_over(|last| TaskId(above(last.0)));
 
@@ -115,6 +100,10 @@ impl State {
         }
         // External workers must not resume their sessions either.
         self.abandon_outside();
+        if may_take_steps {
+            // The lost cluster may have run further steps of any existing task, so all their steps are in doubt.
+            self.tasks.inherit_workflows();
+        }
         self.mark_work_in_doubt();
 
         // Start with `voter` as the only voter. `target` is the wanted number of voters.
@@ -130,16 +119,8 @@ impl State {
         self.next_expiry = self.upcoming();
     }
 
-    /// Raises the cluster version to that of the successor, and marks the tasks and schedules that are in doubt.
+    /// Marks the tasks and schedules that are in doubt.
     fn mark_work_in_doubt(&mut self) {
-        let version = self.successor_version();
-        if self.tasks.may_take_steps() {
-            // The lost cluster may have run further steps of any existing task, so all their steps are in doubt.
-            self.tasks.inherit_workflows();
-        }
-        while self.version < version {
-            self.raise(self.version.next()).expect("it is the next version");
-        }
         for (task, mark) in self.tasks.in_doubt_marks_of_successor().collect::<Vec<_>>() {
             if self.tasks.mark_in_doubt(task, mark) && mark == InDoubtMark::Start {
                 // A schedule must not wait for a held task.

@@ -52,8 +52,7 @@ pub(super) enum EnvelopeBody {
     Credit([Total; 3]),
     /// The sender closes the link on purpose. This is its last frame.
     Bye,
-    /// Several whole messages of the data class, in order. Each needs credit of its own. Only a peer that has said that
-    /// it reads this variant gets it (`Wire::takes_bundles`).
+    /// Several whole messages of the data class, in order. Each needs credit of its own.
     Bundle(Vec<Bytes>),
     /// Like [`EnvelopeBody::Credit`], for the application class. Only a peer that has sent messages of that class gets
     /// it.

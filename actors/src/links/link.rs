@@ -31,6 +31,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use protocol::version::Version;
 use protocol::{ClusterId, Incarnation, NodeId, wire};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
@@ -48,10 +49,8 @@ pub const MAX_CONTROL: usize = MAX_PIECE;
 pub(super) trait Wire: Send + Sync {
     /// Returns true if frames can be sent.
     fn is_ready(&self) -> bool;
-    /// Returns true if the peer reads [`EnvelopeBody::Bundle`]. Peers of earlier releases do not.
-    fn takes_bundles(&self) -> bool;
-    /// Returns true if the peer reads [`MessageClass::Application`]. Peers of earlier releases do not.
-    fn takes_application(&self) -> bool;
+    /// Returns the newest cluster version that the peer's build may speak.
+    fn peer_speaks(&self) -> Version;
     /// Sends one frame.
     fn put(&self, frame: Vec<u8>);
     /// Closes the connection and frees its resources. The other side notices it.
@@ -194,7 +193,7 @@ impl Link {
             return Err(SendError::TooLong { len: body.len() });
         }
         let mut state = self.state.lock();
-        if state.phase != LinkPhase::Up || (class == MessageClass::Application && !self.wire.takes_application()) {
+        if state.phase != LinkPhase::Up {
             return Err(SendError::NoLink);
         }
         self.send_bundle(&mut state.bundle);
@@ -221,7 +220,8 @@ impl Link {
     /// Adds a message to the bundle, or sends it if it cannot be in one. Returns true if it is the first of a bundle,
     /// so that the link must be flushed.
     pub(super) fn gather(&self, class: MessageClass, body: Bytes) -> Result<bool, SendError> {
-        if class != MessageClass::Data || body.len() > MAX_PIECE || !self.wire.takes_bundles() {
+        // An unsupported release may not know bundles, and must be able to read why it is refused.
+        if class != MessageClass::Data || body.len() > MAX_PIECE || self.wire.peer_speaks() < Version::FLOOR {
             return self.send(class, body).map(|()| false);
         }
         let mut state = self.state.lock();
@@ -389,6 +389,10 @@ impl Link {
     fn report_up_locked(&self, state: &mut LinkState) {
         if state.phase == LinkPhase::Reserved && self.wire.is_ready() {
             state.phase = LinkPhase::Up;
+            let speaks = self.wire.peer_speaks();
+            if speaks < Version::NEWEST {
+                self.report(LinkEvent::Older { peer: self.peer, speaks });
+            }
             self.report(LinkEvent::Up(self.peer));
         }
     }

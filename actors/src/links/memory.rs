@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::version::Version;
 use protocol::{ClusterId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -423,12 +424,8 @@ impl Wire for MemoryWire {
         true
     }
 
-    fn takes_bundles(&self) -> bool {
-        true
-    }
-
-    fn takes_application(&self) -> bool {
-        true
+    fn peer_speaks(&self) -> Version {
+        Version::NEWEST
     }
 
     fn put(&self, frame: Vec<u8>) {

@@ -179,6 +179,13 @@ pub struct DialTarget {
 /// An event on the links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
+    /// The peer of the link that comes up next runs an earlier release.
+    Older {
+        /// The peer of the link.
+        peer: Peer,
+        /// The newest cluster version that its build may speak.
+        speaks: protocol::version::Version,
+    },
     /// A link can be used in both directions.
     Up(Peer),
     /// A link that was up has ended. Messages in flight may or may not have arrived.
@@ -331,7 +338,7 @@ pub enum SendError {
     /// The window is full. Try again after [`LinkEvent::Writable`].
     #[error("the peer is busy")]
     Busy,
-    /// There is no link to that node, or the node is too old for the class of the message.
+    /// There is no link to that node.
     #[error("no link to the peer")]
     NoLink,
     /// The message is longer than [`protocol::wire::MAX_ENCODED`], or than [`MAX_CONTROL`] in the control class.

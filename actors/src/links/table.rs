@@ -309,6 +309,7 @@ static GENERATIONS: AtomicU64 = AtomicU64::new(1);
 
 #[cfg(test)]
 mod tests {
+    use protocol::version::Version;
     use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     use super::*;
@@ -327,11 +328,8 @@ mod tests {
         fn is_ready(&self) -> bool {
             true
         }
-        fn takes_bundles(&self) -> bool {
-            !self.is_old_peer
-        }
-        fn takes_application(&self) -> bool {
-            !self.is_old_peer
+        fn peer_speaks(&self) -> Version {
+            if self.is_old_peer { Version::default() } else { Version::NEWEST }
         }
         fn put(&self, frame: Vec<u8>) {
             self.sent.lock().push(Envelope::decode(&frame).unwrap().body);
@@ -360,6 +358,9 @@ mod tests {
         let link =
             table.admit(newcomer, next_generation(), Box::new(tape.clone()), NodeId(2)).expect("the first of its node");
         link.raise();
+        if tape.is_old_peer {
+            assert!(matches!(inbox.try_recv(), Some(LinkEvent::Older { .. })));
+        }
         assert!(matches!(inbox.try_recv(), Some(LinkEvent::Up(_))));
         let envelope = Envelope {
             version: VERSION,
@@ -445,9 +446,6 @@ mod tests {
         let credit = EnvelopeBody::ApplicationCredit(crate::links::window::Total { messages: 1, bytes: cost(1000) });
         table.receive(&Envelope { body: credit, ..good }.encode());
         assert_eq!(table.send(NodeId(2), MessageClass::Application, message.clone()), Ok(()));
-
-        let (table, _inbox, _) = linked_over(&Tape { is_old_peer: true, ..Tape::default() });
-        assert_eq!(table.send(NodeId(2), MessageClass::Application, message), Err(SendError::NoLink));
     }
 
     #[test]

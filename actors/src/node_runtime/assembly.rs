@@ -24,9 +24,10 @@ use protocol::replica::Replica;
 use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
 use ractor::{Actor, ActorRef};
 use security::Tls;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::copy_check::{addresses_to_ask, look_for_original, refuse_copy};
+use super::floor_check::refuse_old_cluster;
 use super::settings::{Settings, StartError, Storage, Transport};
 use crate::actor_thread::Built;
 use crate::archive::{ArchiveHandle, ArchiveThread};
@@ -188,7 +189,10 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     // Step 4: start the async tasks that feed the actors, and send each state machine its first input.
     let role_reports = report_role_to_connector(mastership.subscribe(), connector.clone());
     tokio::spawn(fatal.guard("the watch of this node's role", role_reports));
-    let kind = inbound::ProcessKind::Node(views);
+    let older_node = Arc::new(Notify::new());
+    let floor_check = refuse_old_cluster(Arc::clone(&older_node), client.clone(), fatal.clone());
+    tokio::spawn(fatal.guard("the check of the cluster version", floor_check));
+    let kind = inbound::ProcessKind::Node { views, older_node };
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
     // The other nodes may have been unreachable in step 1, so the check for a copy continues until there is a link.

@@ -10,6 +10,7 @@
 
 mod assembly;
 mod copy_check;
+mod floor_check;
 mod handles;
 mod settings;
 mod succession;

@@ -114,7 +114,7 @@ impl Recovery {
     pub fn finish(&self, new: RecoveredIdentity, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { directory, remembered, .. } = self;
         // The first durable state of the new cluster, and its cluster version.
-        let successor = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
+        let successor = (remembered.succeeded_by(new, unix_ms), Version::NEWEST);
         begin_anew(directory, successor, None, name, unix_ms)
     }
 }

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::archive::{ArchiveDisk as _, FileName};
 use protocol::replica::{RecoveredIdentity, SavedState};
+use protocol::version::Version;
 
 use super::StoreError;
 use super::locked_directory::{LOCK, LockedDirectory};
@@ -90,7 +91,7 @@ impl Restoration {
         let directory = self.claim()?;
         let archive = directory.file(ARCHIVE_DRAFT).join(ARCHIVE);
         // The data with which the only voter of the new cluster starts, and the cluster version of that cluster.
-        let (durable, version) = (saved.succeeded_by(new, unix_ms), saved.state().successor_version());
+        let (durable, version) = (saved.succeeded_by(new, unix_ms), Version::NEWEST);
         // `begin_anew` installs the new files atomically, and returns the directory to which it has moved the old ones.
         let aside = begin_anew(directory, (durable, version), Some(&*archive).filter(|it| it.exists()), name, unix_ms)?;
         // There were no old files. An empty directory that stays does no harm.

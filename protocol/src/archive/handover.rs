@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! * From cluster version 11 on, a former voter deletes a file only after the master has confirmed it.
+//! * A former voter deletes a file only after the master has confirmed it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

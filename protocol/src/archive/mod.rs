@@ -72,7 +72,7 @@ pub enum Message {
     Lacks(FileName),
     /// From an archiver to its own replica, which shows the losses in [`ArchiveStats`].
     Losses(Losses),
-    /// From a node that no longer holds the log to the master: it wants to delete this file. Since cluster version 11.
+    /// From a node that no longer holds the log to the master: it wants to delete this file.
     Offer(FileName),
     /// The response of a master that has just read its own copy, and lacks nothing that the offered file has.
     Confirm(FileName),
@@ -128,7 +128,7 @@ pub(crate) struct ArchiveHolders {
     pub(crate) learners: BTreeSet<NodeId>,
     /// True if this node is no longer among them.
     pub(crate) is_dismissed: bool,
-    /// The master to which a dismissed node offers its files before it deletes them. `None` before cluster version 11.
+    /// The master to which a dismissed node offers its files before it deletes them.
     pub(crate) master: Option<NodeId>,
 }
 

@@ -1,4 +1,4 @@
-//! The names and descriptions of files. Nodes send most of these types to each other from cluster version 9 on.
+//! The names and descriptions of files. Nodes send most of these types to each other .
 
 use std::fmt;
 use std::time::Duration;
@@ -27,9 +27,9 @@ pub enum FileKind {
     Stderr,
     /// The end of the log of a failed attempt.
     Log,
-    /// The files that a command returns, packed into one file. Since cluster version 10.
+    /// The files that a command returns, packed into one file.
     Returned,
-    /// An [`Upload`], which belongs to no attempt. Since cluster version 10.
+    /// An [`Upload`], which belongs to no attempt.
     Upload,
 }
 
@@ -112,7 +112,7 @@ pub enum FileLocation {
     /// In its store.
     Stored,
     /// Not on its disk, and its store has failed or has not responded in time. This is a response only to
-    /// [`Intent::Look`]. Since cluster version 11.
+    /// [`Intent::Look`].
     Unknown,
 }
 

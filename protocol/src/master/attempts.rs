@@ -76,7 +76,6 @@ use crate::sorting::CollectTree as _;
 use crate::state::compat;
 use crate::state::{Assigned, Begun, Delivery, FailureHistory, Host, LiveTask, ReleaseCause};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
-use crate::version::Version;
 use crate::worker::LAST_WORDS;
 
 impl Master {
@@ -143,12 +142,8 @@ impl Master {
             // It has lost an attempt if it gives up one that may have started.
             worker.has_lost_attempt |= !never_started;
             self.releases.insert((task, fence), cause);
-        } else if !never_started
-            && self.live_tasks.version() >= Version::V11
-            && self.excuses.len() < UNDER_WAY_MAX
-            && !is_on(Bug::BlamesTasksForLostContact)
-        {
-            // The attempt was taken back already. Cluster versions before 11 have no command for an excuse.
+        } else if !never_started && self.excuses.len() < UNDER_WAY_MAX && !is_on(Bug::BlamesTasksForLostContact) {
+            // The attempt was taken back already.
             self.excuses.insert((task, fence));
         }
     }

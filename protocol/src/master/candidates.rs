@@ -36,9 +36,7 @@ use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
 use crate::state::{GpuOffer, GpuSet, Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
-use crate::version::Version;
 use crate::waits::Unfit;
-use crate::worker::FreeSlots;
 
 /// The facts on which a placement is based.
 #[derive(Clone, Copy)]
@@ -52,12 +50,10 @@ pub(super) struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    /// Returns the GPUs of a known worker, if a grant for these requirements would name specific GPUs, which needs
-    /// cluster version 9. The list comes from the worker's last `Hello`. The offer in the replicated state shows too
-    /// late which GPUs are taken.
+    /// Returns the GPUs of a known worker, if these requirements ask for any. The list comes from the worker's last
+    /// `Hello`. The offer in the replicated state shows too late which GPUs are taken.
     pub(super) fn gpus_for(&self, node: NodeId, requirements: &Requirements) -> Option<&GpuOffer> {
-        let names_gpus = requirements.resources.gpus > 0 && self.live_tasks.version() >= Version::V9;
-        self.workers[&node].offer.gpus.as_deref().filter(|_| names_gpus)
+        self.workers[&node].offer.gpus.as_deref().filter(|_| requirements.resources.gpus > 0)
     }
 
     /// Returns the number of attempts on a worker that began less than [`SETTLED`] ago, or are about to begin. If
@@ -78,9 +74,6 @@ pub(super) struct Candidates<'a> {
     workers_with_room: usize,
     /// A cache of the largest spare amounts of each group. Every grant or earmark clears it.
     gaps: Vec<(&'a OfferGroup, LargestGaps)>,
-    /// True if workers whose slots are divided among task types get no tasks. This is set when the master grants tasks
-    /// in the same log entry that submits them.
-    pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists, because
     /// the workers would gain capacity (see the invariant).
     pub(super) may_prefetch: bool,
@@ -97,8 +90,6 @@ pub(super) struct Candidate<'a> {
     /// The number of its slots that are taken, including the grants of this placement.
     load: usize,
     offer: &'a WorkerOffer,
-    /// The free slots for each task type. A worker may divide its slots among task types, which is called *shared*.
-    kind_slots: FreeSlots<'a>,
     /// The limits for each nesting depth of tasks. `None` unless parent tasks wait at this worker.
     depths: Option<Box<DepthRoom>>,
     pub(super) resource_holders: ResourceHolders<'a>,
@@ -120,15 +111,7 @@ pub(super) struct Candidate<'a> {
 impl<'a> Candidates<'a> {
     pub(super) fn new(cluster: ClusterView<'a>) -> Self {
         let (workers_with_room, jobs) = (cluster.workers.offers().all().free.len(), cluster.live_tasks.job_room());
-        Self {
-            cluster,
-            examined: BTreeMap::new(),
-            workers_with_room,
-            gaps: Vec::new(),
-            skips_shared: false,
-            may_prefetch: false,
-            jobs,
-        }
+        Self { cluster, examined: BTreeMap::new(), workers_with_room, gaps: Vec::new(), may_prefetch: false, jobs }
     }
 
     pub(super) fn cluster_view(&self) -> ClusterView<'a> {
@@ -206,7 +189,6 @@ impl<'a> Candidates<'a> {
             candidate.spare.amounts -= &requirements.resources;
             candidate.resource_holders.take(requirements);
         }
-        candidate.kind_slots.take(&requirements.kind);
         if let Some(depths) = &mut candidate.depths {
             depths.take(requirements.depth);
         }
@@ -269,18 +251,12 @@ impl<'a> Candidate<'a> {
     fn new(cluster: ClusterView<'a>, node: NodeId) -> Self {
         let worker = cluster.workers.get(&node).expect("the index has only known workers");
         let session = worker.session.as_ref().expect("the index has only workers with a session");
-        let mut kind_slots = FreeSlots::of(&session.offer);
-        // The attempts are counted by kind only if the worker divides its slots among task types.
-        if kind_slots.is_shared() {
-            worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| kind_slots.take(&it.requirements.kind));
-        }
         Self {
             node,
             is_at_master: worker.location(node) == cluster.own,
             session: session.session,
             load: worker.ledger.busy_slots(),
             offer: &session.offer,
-            kind_slots,
             depths: DepthRoom::of(worker),
             resource_holders: ResourceHolders::new(&session.offer, &worker.ledger),
             free: session.offer.free_beside(worker.ledger.resources()),
@@ -292,14 +268,14 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Returns the load rank of the worker, if it has a slot for this kind.
-    pub(super) fn check_slot(&self, kind: &str, may_prefetch: bool) -> Result<LoadRank, Unfit> {
+    /// Returns the load rank of the worker, if it has a free slot.
+    pub(super) fn check_slot(&self, may_prefetch: bool) -> Result<LoadRank, Unfit> {
         // `unless` returns this reason as an error if its argument is false.
         Unfit::HANDED_BACK.unless(!self.is_full)?;
         // These are the nesting depths at which the worker accepts no further task.
         let closed_depths = self.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
         let load_rank = LoadRank::new(self.node, self.load, self.offer, closed_depths, self.is_at_master);
-        load_rank.filter(|it| (may_prefetch || !it.is_busy) && self.kind_slots.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
+        load_rank.filter(|it| may_prefetch || !it.is_busy).ok_or(Unfit::SLOTS_TAKEN)
     }
 
     /// Returns an error if the worker does not have the requested resources free.

@@ -55,7 +55,6 @@ use super::resources::WaitingTask;
 use super::shortcuts;
 use crate::state::{Assigned, Depth, FailureHistory, LiveTask, Pauses, Requirements, ReturnedTasks, WaitingTasks};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
-use crate::version::Version;
 
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -142,10 +141,9 @@ pub(super) enum DispatchState {
 
 impl LiveTasks {
     /// Replaces the queues of the tasks without an attempt by the queues after the last entry. The caller handles the
-    /// changes of that entry afterwards. Returns true if an operator has paused or resumed something, or if the cluster
-    /// version has risen.
+    /// changes of that entry afterwards. Returns true if an operator has paused or resumed something.
     pub(super) fn renew_fresh(&mut self, fresh: WaitingTasks) -> bool {
-        let has_changed = self.fresh.pauses() != fresh.pauses() || self.fresh.version() != fresh.version();
+        let has_changed = self.fresh.pauses() != fresh.pauses();
         self.fresh = fresh;
         has_changed
     }
@@ -213,15 +211,6 @@ impl LiveTasks {
     /// Returns the operators' pauses and drains.
     pub(super) fn pauses(&self) -> &Pauses {
         self.fresh.pauses()
-    }
-
-    /// Returns true if the cluster version gives a child a greater nesting depth than its parent.
-    pub(super) fn has_depths(&self) -> bool {
-        self.fresh.has_depths()
-    }
-
-    pub(super) fn version(&self) -> Version {
-        self.fresh.version()
     }
 
     /// Returns true if a job has a concurrency limit, or has been stopped.

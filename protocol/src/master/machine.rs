@@ -180,7 +180,7 @@ impl Master {
 
         // Take over the pauses and the queues of waiting tasks. `waiting` has the tasks without an attempt so far.
         // `returned` has the others, which `decide` reads in batches.
-        master.workers.set_pauses(view.waiting.pauses(), view.waiting.version());
+        master.workers.set_pauses(view.waiting.pauses());
         master.live_tasks.renew_fresh(view.waiting);
         master.live_tasks.take_over(view.returned);
 
@@ -189,11 +189,7 @@ impl Master {
         // (`outside`) workers.
         master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
-            // In older cluster versions, a report of failures does not name its job or tenant (its scope). It is then
-            // ignored, because it would blame the wrong tasks.
-            if master.records_scopes()
-                && let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind))
-            {
+            if let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind)) {
                 let scope = *session.offer.failing_scope.clone().unwrap_or_default();
                 let submitter = session.offer.failing_submitter.clone();
                 master.faults.inherit(session.node, FaultReport { failing: *failing, scope, submitter }, view.time);
@@ -243,7 +239,6 @@ impl Master {
             // These were meant for the master of another epoch.
             ToMaster::Hello { .. } | ToMaster::Renew { .. } => {}
             ToMaster::Finish { task, fence, outcome } => {
-                let outcome = outcome.for_version(self.live_tasks.version());
                 let bytes = outcome.size();
                 // Our own workers never send a larger outcome.
                 if bytes <= MAX_RESULT {
@@ -271,7 +266,7 @@ impl Master {
         // Replace the queues of the tasks without an attempt. The call returns true if a pause or the cluster version
         // has changed.
         if self.live_tasks.renew_fresh(waiting) {
-            self.workers.set_pauses(self.live_tasks.pauses(), self.live_tasks.version());
+            self.workers.set_pauses(self.live_tasks.pauses());
             self.needs_placement = true;
         }
         for change in changes {

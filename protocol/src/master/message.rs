@@ -247,8 +247,8 @@ pub enum ToWorker {
         /// True if the log has recorded this result.
         recorded: bool,
     },
-    /// Orders the worker to stop an attempt, and to respond with `Stopped` when its handler has returned. Only sent
-    /// since version 4. Lost: sent again after each report of the worker. Repeated: the worker responds again.
+    /// Orders the worker to stop an attempt, and to respond with `Stopped` when its handler has returned.
+    /// Lost: sent again after each report of the worker. Repeated: the worker responds again.
     Stop {
         /// The epoch.
         epoch: Epoch,
@@ -257,7 +257,7 @@ pub enum ToWorker {
         /// The fence of its grant.
         fence: Fence,
     },
-    /// Like `Dispatch`, for a task with options. Only sent since version 4.
+    /// Like `Dispatch`, for a task with options.
     DispatchWith {
         /// The epoch.
         epoch: Epoch,

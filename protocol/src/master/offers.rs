@@ -33,7 +33,6 @@ use crate::profile::stretch;
 use crate::state::bounds::{MAX_TTL, check_offer};
 use crate::state::{FailingScope, WorkerOffer};
 use crate::types::{Nanos, NodeId};
-use crate::version::Version;
 
 impl Master {
     /// Decides to record the latest offer of a worker, unless its session has it and no other one is pending.
@@ -105,8 +104,7 @@ impl Master {
         // Compare the current failure report about each worker with the one in its recorded offer.
         let at = self.clock.time(now);
         let (mut reports, mut updates) = (self.faults.failing(at), Vec::new());
-        let records_scopes = self.records_scopes();
-        let should_record = |scope: &FailingScope| *scope != FailingScope::default() && records_scopes;
+        let should_record = |scope: &FailingScope| *scope != FailingScope::default();
         for (&node, worker) in self.workers.iter() {
             let Some(session) = &worker.session else { continue };
 
@@ -148,12 +146,6 @@ impl Master {
             effects.note(log_line);
             self.decide_opening(node, opening);
         }
-    }
-
-    /// Returns true if a report of failures may name its job or tenant. A node of an earlier release would show that
-    /// name to other teams.
-    pub(super) fn records_scopes(&self) -> bool {
-        self.live_tasks.version() >= Version::V9
     }
 
     /// Makes this opening the pending one of a node, unless a newer process has one, or an equal one is recent.

@@ -343,8 +343,6 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
     }
     // No suspect is placed here, but the workers that are reserved for suspects get nothing.
     isolate(cluster, &mut candidates, /* limit */ 0);
-    // A worker whose slots are divided among task types gets no task at submission.
-    candidates.skips_shared = true;
 
     // Handle consecutive tasks with equal requirements together. `indexes` are their positions in `incoming`.
     let (mut searches, mut indexes) = (BTreeMap::new(), 0..0);

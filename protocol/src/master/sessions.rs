@@ -33,8 +33,9 @@ use crate::effects::{Effects, Event, LocalInput};
 use crate::message::Body;
 use crate::replica;
 use crate::state::bounds::check_offer;
-use crate::state::{Begun, NodeSession, WorkerOffer};
+use crate::state::{Begun, NodeSession, Refused, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
+use crate::version::Version;
 use crate::worker::Address;
 
 impl Master {
@@ -65,7 +66,8 @@ impl Master {
     /// them back if its session has expired by its own clock.
     pub(super) fn on_hello(&mut self, now: Nanos, report: &WorkerReport, offer: WorkerOffer, effects: &mut Effects) {
         let &WorkerReport { node, incarnation, sent, .. } = report;
-        if let Err(why) = check_offer(&offer) {
+        let is_external = self.workers.get(&node).and_then(|worker| worker.outside()).is_some();
+        if let Err(why) = check_offer(&offer).and_then(|()| if is_external { Ok(()) } else { check_release(&offer) }) {
             return self.send_if_linked(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
         }
         let session_incarnation =
@@ -74,7 +76,6 @@ impl Master {
         if session_incarnation.is_some_and(|known| known > incarnation) {
             return;
         }
-        let is_external = self.workers.get(&node).and_then(|worker| worker.outside()).is_some();
         if !is_external && session_incarnation.is_some_and(|known| known < incarnation) {
             // The node has restarted. The end of its old session will count as a worker's death against every task that
             // ran there. But some tasks must not be blamed for this death, and are called *spared*. Take their attempts
@@ -86,10 +87,7 @@ impl Master {
         let worker = self.workers.entry(node).or_default();
         // `greeted` is the process that has sent a hello on the current link.
         worker.greeted = Some(incarnation);
-        // With `nesting`, a slot that a waiting parent has lent goes only to a more deeply nested task, such as its
-        // child. In an older cluster version, a child has the same depth as its parent and would never get that slot,
-        // so the field is dropped there.
-        worker.offer = WorkerOffer { nesting: offer.nesting.filter(|_| self.live_tasks.has_depths()), ..offer };
+        worker.offer = offer;
         worker.is_welcome = false;
         worker.is_dead = false;
         worker.is_full = false;
@@ -348,4 +346,13 @@ impl Master {
             self.workers.remove(&node);
         }
     }
+}
+
+/// Refuses a node whose build cannot reach the floor. The state refuses it a new session, but the node may still have
+/// one from before the rise to the floor (V3).
+fn check_release(offer: &WorkerOffer) -> Result<(), Refused> {
+    if offer.speaks() >= Version::FLOOR {
+        return Ok(());
+    }
+    Err(Refused::Invalid(format!("this node's release {} is too old for the cluster: upgrade it", offer.release())))
 }

@@ -45,9 +45,6 @@ pub(super) struct WorkerTable {
     /// The time of the last refresh.
     now: ClusterTime,
     pauses: Pauses,
-    /// The version of the cluster, which decides which external workers the drain of a node affects. `None` until the
-    /// pauses are known.
-    version: Option<Version>,
     workers: BTreeMap<NodeId, WorkerState>,
     /// The workers that must be indexed again.
     changed: BTreeSet<NodeId>,
@@ -127,13 +124,8 @@ impl WorkerTable {
     }
 
     /// Records the operators' pauses and drains. It visits all workers.
-    pub(super) fn set_pauses(&mut self, pauses: &Pauses, version: Version) {
-        let has_version_changed = self.version.replace(version) != Some(version);
-        // The version decides whether a node's drain also applies to its external workers. So a new version affects the
-        // workers at all drained nodes.
-        let differs = |node: NodeId| {
-            self.pauses.is_drained(node) != pauses.is_drained(node) || (has_version_changed && pauses.is_drained(node))
-        };
+    pub(super) fn set_pauses(&mut self, pauses: &Pauses) {
+        let differs = |node: NodeId| self.pauses.is_drained(node) != pauses.is_drained(node);
         let affected = self.workers.iter().filter(|&(&node, worker)| differs(node) || differs(worker.location(node)));
         self.changed.extend(affected.map(|(&node, _)| node));
         self.pauses = pauses.clone();
@@ -143,10 +135,8 @@ impl WorkerTable {
     /// leave. A worker's `location` is its own node, or for an external worker the node that represents it.
     pub(super) fn is_drained(&self, node: NodeId, worker: &WorkerState) -> bool {
         // Only an external worker has a `program`, and only some of these can move to another node.
-        let can_leave_node = || match (&worker.program, self.version) {
-            (Some(program), Some(version)) => !program.is_drained_with_node(version),
-            _ => false,
-        };
+        let can_leave_node =
+            || worker.program.as_ref().is_some_and(|program| !program.is_drained_with_node(Version::NEWEST));
         self.pauses.is_drained(node) || (self.pauses.is_drained(worker.location(node)) && !can_leave_node())
     }
 

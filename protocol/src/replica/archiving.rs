@@ -42,7 +42,6 @@ use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 use crate::state::Command;
 use crate::types::{Epoch, Nanos, NodeId};
-use crate::version::Version;
 
 /// The work for the archiver, and the reports of all archivers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -80,9 +79,8 @@ impl Replica {
         // This node is *dismissed* if it is neither a voter nor a learner. It also needs recent contact with a master,
         // because its view of its own role could otherwise be outdated.
         let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
-        // A dismissed node offers its files to the master before it deletes them, since cluster version 11.
-        let master =
-            self.known_master.map(|it| it.node).filter(|_| is_dismissed && self.state.version() >= Version::V11);
+        // A dismissed node offers its files to the master before it deletes them.
+        let master = self.known_master.map(|it| it.node).filter(|_| is_dismissed);
         let Some(work) = &mut self.archiving.work else { return Vec::new() };
 
         // Send the archiver a new view only if one of these facts differs from what it was last told.
@@ -115,12 +113,10 @@ impl Replica {
     }
 
     /// Adds the lost files to the statistics. The statistics come from the replicated state, which does not know what
-    /// is on the disks. Cluster versions before 11 do not report losses.
+    /// is on the disks.
     pub(super) fn with_losses(&self, mut stats: Box<ArchiveStats>) -> Box<ArchiveStats> {
-        if self.state.version() >= Version::V11 {
-            let Losses { tasks, files, first_files } = self.archiving.losses.clone();
-            (stats.lost_tasks, stats.lost_files, stats.first_lost_files) = (tasks, files, first_files);
-        }
+        let Losses { tasks, files, first_files } = self.archiving.losses.clone();
+        (stats.lost_tasks, stats.lost_files, stats.first_lost_files) = (tasks, files, first_files);
         stats
     }
 
@@ -143,7 +139,7 @@ impl Replica {
     /// Sends the report of this node to the leader, or decides as the leader. It needs no timer, because heartbeats
     /// cause regular steps.
     pub(super) fn advance_archiving(&mut self, now: Nanos, effects: &mut Effects) {
-        if self.archiving.reports.is_empty() || self.state.version() < Version::V10 {
+        if self.archiving.reports.is_empty() || self.is_below_floor() {
             return;
         }
         self.forget_old_reports();
@@ -195,7 +191,7 @@ impl Replica {
         if self.archiving.in_flight.is_none_or(|(last, until)| last != command || now >= until) {
             self.archiving.in_flight = Some((command, now + self.profile.election_timeout));
             // If the batch is full, a later check proposes it again.
-            let _ = self.batch.push(Command::Archive(command), None, self.state.version());
+            let _ = self.batch.push(Command::Archive(command), None);
         }
     }
 

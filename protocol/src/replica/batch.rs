@@ -98,17 +98,12 @@ pub(super) enum NotAdded {
 }
 
 impl CommandBatch {
-    /// Adds a command, and the request that waits for its response. The cluster version limits its size.
-    pub(super) fn push(
-        &mut self,
-        command: Command,
-        waiter: Option<WaitingRequest>,
-        version: Version,
-    ) -> Result<(), NotAdded> {
+    /// Adds a command, and the request that waits for its response.
+    pub(super) fn push(&mut self, command: Command, waiter: Option<WaitingRequest>) -> Result<(), NotAdded> {
         let size = size_of(&command);
         let limit = match &command {
-            Command::Client { operation, .. } => max_command(operation, version),
-            _ => version.max_command(),
+            Command::Client { operation, .. } => max_command(operation, Version::NEWEST),
+            _ => wire::MAX_COMMAND,
         };
         if size > limit {
             return Err(NotAdded::TooNew(TooNew::Size { len: size as u64, limit: limit as u64 }));
@@ -317,10 +312,10 @@ mod tests {
     #[test]
     fn a_command_goes_alone_while_the_store_is_idle_and_gathers_while_it_is_busy() {
         let mut batch = CommandBatch::default();
-        batch.push(put(10), Some(waiter(1)), Version::NEWEST).unwrap();
+        batch.push(put(10), Some(waiter(1))).unwrap();
         assert!(batch.is_ready(false, true));
         assert!(!batch.is_ready(true, true));
-        batch.push(put(ENTRY_SIZE), None, Version::NEWEST).unwrap();
+        batch.push(put(ENTRY_SIZE), None).unwrap();
         assert!(batch.is_ready(true, true), "enough has gathered");
     }
 
@@ -328,7 +323,7 @@ mod tests {
     fn an_entry_is_cut_at_its_size_but_holds_one_command_of_any() {
         let mut batch = CommandBatch::default();
         for number in 0..4 {
-            batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number)), Version::NEWEST).unwrap();
+            batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number))).unwrap();
         }
         let EntryContents { payload, proposed, .. } = batch.take(None, None, true);
         assert_eq!(decode(&payload).unwrap().len(), 1);
@@ -343,10 +338,10 @@ mod tests {
         let ticket = Ticket { client: SessionId(1), seq: Seq(1), place: 0 };
         let grant = Command::Master(MasterCommand::AssignSubmitted { ticket, session: SessionId(2) });
         let mut batch = CommandBatch::default();
-        while batch.push(put(1024 * 1024), Some(waiter(1)), Version::NEWEST).is_ok() {}
+        while batch.push(put(1024 * 1024), Some(waiter(1))).is_ok() {}
         assert!(!batch.is_ready(false, false), "it waits for room");
-        batch.push(grant, None, Version::NEWEST).unwrap();
-        batch.push(renew(), Some(waiter(2)), Version::NEWEST).unwrap();
+        batch.push(grant, None).unwrap();
+        batch.push(renew(), Some(waiter(2))).unwrap();
         assert!(batch.is_ready(false, false));
         let EntryContents { payload, proposed, .. } = batch.take(None, None, false);
         assert_eq!(decode(&payload).unwrap(), [renew()]);
@@ -354,7 +349,7 @@ mod tests {
             proposed,
             Proposed { waiters: vec![Placed { place: 0, waiter: waiter(2), write: None }], has_decisions: false }
         );
-        batch.push(renew(), None, Version::NEWEST).unwrap();
+        batch.push(renew(), None).unwrap();
         let EntryContents { payload, proposed, .. } = batch.take(None, None, true);
         assert_eq!(decode(&payload).unwrap(), [renew()], "a large one goes alone");
         assert!(proposed.has_decisions);
@@ -363,9 +358,9 @@ mod tests {
     #[test]
     fn what_is_too_large_is_refused_before_it_waits() {
         let mut batch = CommandBatch::default();
-        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None, Version::NEWEST), Err(NotAdded::TooNew(_))));
-        while batch.push(put(1024 * 1024), None, Version::NEWEST).is_ok() {}
-        assert_eq!(batch.push(put(1024 * 1024), None, Version::NEWEST), Err(NotAdded::Full));
+        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None), Err(NotAdded::TooNew(_))));
+        while batch.push(put(1024 * 1024), None).is_ok() {}
+        assert_eq!(batch.push(put(1024 * 1024), None), Err(NotAdded::Full));
     }
 
     #[test]

@@ -149,6 +149,13 @@ pub enum Input {
         /// The incarnation that seems to be dead.
         incarnation: Incarnation,
     },
+    /// The link that comes up next is to a node with an older build.
+    OlderPeer {
+        /// The peer.
+        node: NodeId,
+        /// The newest cluster version that its build may speak.
+        speaks: Version,
+    },
     /// A link to this peer came up.
     LinkUp {
         /// The peer.
@@ -201,7 +208,8 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// True if that leader works as master, as far as this node can know. The leader itself checks that its no-op is
     /// applied and that a quorum answers. The other nodes check that they heard from it within the election timeout.
-    /// For nodes without a place in the log, this time is two renewal periods longer.
+    /// For nodes without a place in the log, this time is two renewal periods longer. A node with the
+    /// log must also have reached the floor of the cluster versions.
     pub master_fresh: bool,
     /// On the leader: the remaining time of the lease in milliseconds, or zero without a valid lease.
     pub lease_ms: u64,

@@ -43,12 +43,8 @@ impl Replica {
     /// * The last entry is still being stored, and more commands fit into the next one.
     /// * Too many entries wait for their commit, for this node's disk or for a heavy entry.
     /// * The master is being asked for early grants.
-    /// * This new leader has not applied its log yet, so it does not know if the cluster version requires dates.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
         self.gathering.expire(now, self.consensus.commit());
-        if self.may_need_dates() {
-            return;
-        }
         // True if the last entry has taken nothing from the batch. Its first command may be too large to fit beside the
         // renewals, and must then follow immediately. Otherwise new renewals could displace it from every entry.
         let mut was_batch_left_out = false;
@@ -107,7 +103,7 @@ impl Replica {
             }
             if let Command::Renew { sessions } = command {
                 self.prolong_sessions(sessions);
-            } else if self.batch.push(command, None, self.state.version()).is_err() {
+            } else if self.batch.push(command, None).is_err() {
                 // The order of the master's decisions matters, so those after this one are dropped, too.
                 return effects.local.push(LocalInput::Master(master::Input::Dropped { epoch }));
             }
@@ -199,9 +195,9 @@ impl Replica {
         if self.mastering.is_some() {
             self.task_times.follow(entry.time, changes, &self.state);
         }
-        // A leader starts its master when it has applied the first entry of its own epoch. The master begins with a
-        // copy of the state, which already includes this entry's changes.
-        if entry.payload == Payload::Noop && entry.id.epoch == self.consensus.epoch() && self.consensus.is_at_work() {
+        // A leader starts its master when it has applied an entry of its own epoch and has reached the floor. The master
+        // begins with a copy of the state, which already includes this entry's changes.
+        if entry.id.epoch == self.consensus.epoch() && self.may_begin_mastering() {
             changes.clear();
             self.begin_mastering(effects);
         }

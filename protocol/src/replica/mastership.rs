@@ -20,6 +20,11 @@ use crate::{consensus, master};
 use super::Input;
 
 impl Replica {
+    /// Returns true if this leader has no master yet, and may start one.
+    pub(super) fn may_begin_mastering(&self) -> bool {
+        self.mastering.is_none() && self.consensus.is_at_work() && !self.is_below_floor()
+    }
+
     /// Starts the master of this epoch with a copy of the applied state.
     pub(super) fn begin_mastering(&mut self, effects: &mut Effects) {
         let epoch = self.consensus.epoch();
@@ -84,7 +89,7 @@ impl Replica {
     /// Starts the master of this epoch again after a leadership transfer was aborted, if this leader has applied the
     /// first entry of its epoch.
     pub(super) fn resume(&mut self, effects: &mut Effects) {
-        if self.consensus.is_at_work() {
+        if self.may_begin_mastering() {
             self.begin_mastering(effects);
         }
     }

@@ -30,6 +30,7 @@ mod archiving;
 mod batch;
 mod blocking_queries;
 mod early_grants;
+mod floor;
 mod freshness;
 mod gathering;
 mod heavy;
@@ -56,6 +57,7 @@ mod wall_clock;
 mod warnings;
 
 pub use self::batch::WAITING_MAX;
+pub use floor::mixed_releases;
 pub use heavy::{AppliedEntry, Errand, HEAVY_COST};
 pub use history::task_news::{HistoryQuestion, TaskNews};
 pub use history::tree_news::TreeNews;
@@ -289,6 +291,8 @@ pub struct Replica {
     raising: Raising,
     /// The nodes that this process has seen as voters while the cluster version was lower than `speaks`.
     upgrade_voters: BTreeSet<NodeId>,
+    /// The linked nodes with an older build, and the newest version that each of them may speak.
+    older_peers: BTreeMap<NodeId, Version>,
     /// The present date, and the progress of the work for schedules that depends on it.
     wall_clock: WallClock,
     /// The reason why the node's own snapshot cannot be read, until it is published.
@@ -382,10 +386,11 @@ impl Replica {
             frozen_states: FrozenStates::default(),
             compaction: config.compaction,
             speaks: config.speaks,
-            stored_version: Version::FIRST,
+            stored_version: Version::default(),
             crowd: 1,
             raising: Raising::default(),
             upgrade_voters: BTreeSet::new(),
+            older_peers: BTreeMap::new(),
             wall_clock: WallClock::default(),
             unreadable,
             scratch: Vec::new(),
@@ -481,6 +486,9 @@ impl Replica {
             Input::Evidence { node, incarnation } => {
                 self.step_consensus(now, consensus::Input::Evidence { node, incarnation }, effects);
             }
+            Input::OlderPeer { node, speaks } => {
+                self.older_peers.insert(node, speaks);
+            }
             Input::LinkUp { node, incarnation } => {
                 self.known_nodes.link_up(node, incarnation);
                 self.announce_master(Some(node), effects);
@@ -508,7 +516,8 @@ impl Replica {
         self.note_crowd(effects);
         self.install(now, effects);
 
-        // Collect the commands for due schedules and for the archive, and propose the batch if it is ready.
+        // Collect the commands that the replica adds itself, and propose the batch if it is ready.
+        self.rise_to_floor(effects);
         self.propose_ticks(now);
         self.advance_archiving(now, effects);
         self.propose_batch(now, effects);
@@ -561,7 +570,7 @@ impl Replica {
             role: self.consensus.role(),
             epoch: self.leader_epoch(),
             leader: self.leader(),
-            master_fresh: self.is_master_fresh(now),
+            master_fresh: self.is_master_fresh(now) && (self.is_outside() || !self.is_below_floor()),
             lease_ms: self
                 .consensus
                 .lease_until(now)
@@ -633,7 +642,7 @@ impl Replica {
         self.step_consensus(now, consensus::Input::Tick, effects);
         // A leader moves the voters towards the roster, and raises the cluster version if all nodes support a newer
         // one. These decisions need the roster and the sessions of all committed entries.
-        if !self.consensus.is_applying_paused() {
+        if !self.consensus.is_applying_paused() && !self.is_below_floor() {
             self.reconcile_voters(now, effects);
             self.raise_version(now, effects);
         }
@@ -652,6 +661,7 @@ impl Replica {
 
     fn on_link_down(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         self.observe_broken_link(node);
+        self.older_peers.remove(&node);
         self.blocking_queries.forget(node);
         self.founding.link_down(node);
         self.known_nodes.link_down(now, node);

@@ -66,14 +66,13 @@ impl Replica {
             return self.respond(waiter, Ok(Answer::Refused(why)), effects);
         }
         match request.body {
-            RequestBody::Read { query: Query::Roster, consistency: Consistency::Stale }
-                if self.consensus.role() == Role::Leader =>
+            RequestBody::Read { query, consistency: Consistency::Stale }
+                if !self.is_outside() && self.serves_stale(&query) =>
             {
-                self.answer_roster_immediately(now, waiter, effects);
+                self.answer_stale(now, waiter, &query, effects);
             }
-            RequestBody::Read { query, consistency: Consistency::Stale } if !self.is_outside() => {
-                self.answer(waiter, &query, effects)
-            }
+            // Only a leader that has reached the floor can serve the request (V6).
+            body if self.is_below_floor() => self.forward(waiter, request.forwarded, body, effects),
             RequestBody::Read { query, .. } if self.consensus.role() == Role::Leader && is_on(Bug::ReadsBlindly) => {
                 self.answer(waiter, &query, effects);
             }
@@ -82,6 +81,15 @@ impl Replica {
             }
             body if self.consensus.role() == Role::Leader => self.on_leader_request(now, waiter, body, effects),
             body => self.forward(waiter, request.forwarded, body, effects),
+        }
+    }
+
+    /// Answers a stale read from this node's state.
+    fn answer_stale(&mut self, now: Nanos, waiter: WaitingRequest, query: &Query, effects: &mut Effects) {
+        if matches!(query, Query::Roster) && self.consensus.role() == Role::Leader {
+            self.answer_roster_immediately(now, waiter, effects);
+        } else {
+            self.answer(waiter, query, effects);
         }
     }
 
@@ -111,7 +119,7 @@ impl Replica {
                 {
                     // If the batch is full, the command is dropped, and the client's next renewal repeats this
                     // information.
-                    let _ = self.batch.push(Command::Heard { session, first_incomplete }, None, self.state.version());
+                    let _ = self.batch.push(Command::Heard { session, first_incomplete }, None);
                 }
                 return self.renew_for_client(waiter, sessions, effects);
             }
@@ -133,7 +141,6 @@ impl Replica {
                 return self.respond(waiter, Ok(Answer::Ok), effects);
             }
             RequestBody::Write { session, seq, first_incomplete, operation } => {
-                // A client of an earlier release has not made this check.
                 if let Err(why) = check_parts(&operation) {
                     return self.respond(waiter, Ok(Answer::Refused(why)), effects);
                 }
@@ -172,7 +179,7 @@ impl Replica {
         let added = if version < needed {
             Err(NotAdded::TooNew(TooNew::Operation { version, needed }))
         } else {
-            self.batch.push(command, Some(waiter), version)
+            self.batch.push(command, Some(waiter))
         };
         let Err(why) = added else { return };
         if let Some((session, seq, _)) = write {

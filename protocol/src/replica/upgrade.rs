@@ -29,7 +29,6 @@ use super::Replica;
 use crate::effects::Effects;
 use crate::image::ImageWork;
 use crate::mutants::{Bug, is_on};
-use crate::state::Command;
 use crate::types::{Epoch, Nanos, NodeId};
 use crate::version::Version;
 
@@ -75,8 +74,7 @@ impl Replica {
         if next > self.speaks || now < self.raising.check_at || !self.consensus.is_at_work() {
             return;
         }
-        // Check once per heartbeat, because step 2 needs the response to one. A longer interval would delay a new
-        // cluster, which refuses many requests until its version has risen.
+        // Check once per heartbeat, because step 2 needs the response to one.
         self.raising.check_at = now + self.profile.heartbeat;
 
         // Warn once if a voter that was replaced during the upgrade holds the version back.
@@ -105,11 +103,7 @@ impl Replica {
         if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
             (self.raising.proposed, self.raising.since) = (target, None);
             effects.note(format!("the cluster version rises to {target}, because all nodes speak it"));
-            // One command raises the version by one. All these commands share an entry, so no client sees a version in
-            // between. If the batch is full, a later check proposes them again.
-            for version in (next.0..=target.0).map(Version) {
-                let _ = self.batch.push(Command::Raise { version }, None, self.state.version());
-            }
+            self.propose_rise(target);
         }
     }
 

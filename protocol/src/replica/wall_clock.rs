@@ -25,7 +25,6 @@ use super::Replica;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Command, NextDate, TokenHash};
 use crate::types::{Epoch, Nanos, UnixTime};
-use crate::version::Version;
 
 /// The wall clock of a node, and the progress of its work for schedules.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -83,17 +82,9 @@ impl Replica {
         self.wall_clock.date = Some(date);
     }
 
-    /// Returns the date for the next entry, if the cluster version has dates.
+    /// Returns the date for the next entry, unless that entry is the rise to the floor.
     pub(super) fn entry_date(&self) -> Option<UnixTime> {
-        self.wall_clock.date.filter(|_| self.state.version() >= Version::V4)
-    }
-
-    /// Returns true if this leader cannot know yet if its entries need dates. They do from cluster version 4 on, and
-    /// the entries that it has not applied yet may raise the version.
-    pub(super) fn may_need_dates(&self) -> bool {
-        // `speaks` is the newest cluster version that this node supports. A leader is *at work* once it has applied the
-        // first entry of its epoch, and thus all earlier ones, unless it is transferring the leadership.
-        self.state.version() < Version::V4 && self.speaks >= Version::V4 && !self.consensus.is_at_work()
+        self.wall_clock.date.filter(|_| !self.is_below_floor())
     }
 
     /// Returns the command with which the next entry begins.
@@ -125,7 +116,7 @@ impl Replica {
             if !due.is_empty() {
                 clock.busy_until = now + self.profile.election_timeout;
                 // If the batch is full, the dates are listed again after that time.
-                let _ = self.batch.push(Command::Ticks(due), None, self.state.version());
+                let _ = self.batch.push(Command::Ticks(due), None);
             }
         }
 

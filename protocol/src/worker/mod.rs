@@ -46,7 +46,6 @@ mod prefetch;
 mod workers;
 
 pub use crate::profile::GRACE;
-pub(crate) use crate::state::compat::shares::FreeSlots;
 pub use crate::state::compat::shares::Share;
 pub use allocations::Allocation;
 #[doc(hidden)]

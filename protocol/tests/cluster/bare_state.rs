@@ -113,11 +113,10 @@ impl Player for BareState {
 }
 
 impl BareState {
-    pub fn new(words: &Words) -> Self {
+    pub fn new() -> Self {
         let mut bare = Self::default();
         bare.state.found(&[NodeId(1)], 1);
-        let last = words.named.get("version").map_or(Version::NEWEST.0, |text| text.parse().expect("a version"));
-        for version in (2..=last).map(Version) {
+        for version in (2..=Version::NEWEST.0).map(Version) {
             assert_eq!(bare.apply(&Command::Raise { version }), Answer::Ok);
         }
         bare

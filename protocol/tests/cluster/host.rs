@@ -361,10 +361,8 @@ impl Host {
             }
             kinds.extend(setup.has_commands.then(|| protocol::access::EXEC.to_owned()));
             kinds.extend(setup.has_workflows.then(|| crate::workflows::KIND.to_owned()));
-            if self.speaks > Version::FIRST {
-                let build = Build { speaks: self.speaks, release: "simulated".into() };
-                labels.insert(Build::LABEL.to_owned(), build.to_label());
-            }
+            let build = Build { speaks: self.speaks, release: "simulated".into() };
+            labels.insert(Build::LABEL.to_owned(), build.to_label());
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
             let offer = self.voting.start(machines.replica.as_mut().expect("made above"), offer.into());
@@ -409,6 +407,7 @@ impl Host {
     /// Recovers the node's data as a new node, the only voter of a new cluster. Returns the log that the old node held.
     pub fn recover(&mut self, new: RecoveredIdentity) -> Vec<Entry> {
         self.disk.look();
+        self.speaks = self.speaks.max(Version::NEWEST);
         let remembered = Remembered::of(&self.disk.durable).expect("a node that voted holds a log");
         let archive = self.disk.archive.clone();
         self.replace_disk(new.node);

@@ -128,7 +128,7 @@ impl Options {
     fn with_backlog(self, dice: &mut Dice) -> Self {
         let fills = dice.happens(200);
         let backlog = Backlog { calls: dice.pick(&[30, 100, 300]), burst: dice.pick(&[300, 1_000, 3_000]), fills };
-        // Half of these clusters can take large backlogs from the beginning, the others after their upgrade.
+        // Up to half of these clusters are upgraded under their backlog.
         let speaks = if fills || dice.happens(500) { Version::NEWEST } else { self.speaks };
         Self { backlog: Some(backlog), speaks, ..self }
     }

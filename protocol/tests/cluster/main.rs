@@ -31,6 +31,7 @@ mod mutants;
 #[path = "../../../state/tests/state/naive_tree/mod.rs"]
 mod naive_tree;
 mod net;
+mod old_log;
 mod options;
 #[path = "../support/queue.rs"]
 mod queue;

@@ -133,6 +133,8 @@ pub struct Options {
     pub slow_image: u64,
     /// The newest cluster version that the builds speak at the beginning.
     pub speaks: Version,
+    /// The version of the log with which the voters begin, if an earlier release has written one.
+    pub old_log: Option<Version>,
     /// At a strike: an operator starts another build on one node.
     pub upgrade: u64,
     /// Disks that are slow for long.
@@ -146,7 +148,7 @@ pub struct Options {
     /// Calls about tasks that wait for a time, for others or for limits, about schedules, and orders of operators. With
     /// them, handlers also add undo records.
     pub plans: u64,
-    /// The number of external workers. They register as soon as the cluster has version 4.
+    /// The number of external workers.
     pub programs: usize,
     /// Welcomes of the master before which a handler begins or ceases to wait, and attempts that a program polls for
     /// too late.
@@ -236,6 +238,7 @@ impl Options {
             slots: 4,
             compaction: Compaction { entries: 50, bytes: 1 << 20, trailing: 10 },
             slow_image: 5 * MS,
+            old_log: None,
             speaks: Version::NEWEST,
             upgrade: 0,
             slow_disks: None,
@@ -332,6 +335,7 @@ impl Options {
             .draw_upgrades(&mut dice)
             .draw_loads(seed)
             .draw_plans(seed)
+            .draw_old_log(seed)
     }
 
     /// Draws the settings of `seed` for a run with one main load, which the caller adds. All builds are the newest, and
@@ -365,7 +369,7 @@ impl Options {
 
     /// Draws the builds that the nodes begin with, and how often an operator starts others.
     fn draw_upgrades(mut self, dice: &mut Dice) -> Self {
-        self.speaks = dice.pick(&[Version::FIRST, Version::V3, Version::NEWEST]);
+        self.speaks = dice.pick(&[Version::FLOOR, Version::FLOOR, Version::NEWEST]);
         self.upgrade = dice.pick(&[2, 5, 20]);
         self
     }

@@ -70,9 +70,7 @@ pub fn play(text: &str) -> String {
         let commands = block.split("\n---").next().expect("split gives at least one part").trim_end();
         for line in commands.lines().filter(|line| !line.starts_with('#')) {
             match (&mut stage, line.strip_prefix("cluster ")) {
-                _ if line.split(' ').next() == Some("state") => {
-                    stage = Some(Box::new(BareState::new(&Words::of(line))));
-                }
+                _ if line == "state" => stage = Some(Box::new(BareState::new())),
                 _ if line == "workflows" => stage = Some(Box::new(BareWorkflows::new())),
                 (None, Some(rest)) => stage = Some(Box::new(Stage::new(&Words::of(rest)))),
                 (Some(stage), None) => stage.run(line),
@@ -133,8 +131,8 @@ impl Stage {
             slots: words.number("slots", 4) as u32,
             voters: words.named.get("voters").map(|text| text.parse().expect("a number")),
             replace_after: words.number("replace-after", 300) * SECOND,
-            // The messages of a rise would change the output of every script.
-            speaks: Version(words.number("speaks", Version::FIRST.0.into()) as u16),
+            speaks: Version(words.number("speaks", Version::NEWEST.0.into()) as u16),
+            old_log: words.named.get("old-log").map(|text| Version(text.parse().expect("a version"))),
             zookeeper: words.plain.contains(&"zookeeper").then_some(0),
             actors: words.plain.contains(&"actors").then_some(ActorLoad::Scripted),
             workflows: words.plain.contains(&"workflows").then_some(0),

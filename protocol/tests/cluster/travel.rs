@@ -185,6 +185,11 @@ impl World {
         for (at, peer) in [(a, b), (b, a)] {
             let (node, run, is_node) = (self.hosts[peer].id, self.hosts[peer].run, self.hosts[peer].is_node);
             self.tell(at, || format!("link to n{} up", peer + 1));
+            let speaks = self.hosts[peer].speaks;
+            if is_node && self.hosts[at].is_node && speaks < self.hosts[at].speaks {
+                let older = protocol::replica::Input::OlderPeer { node, speaks };
+                self.hand_on(at, Part::Gateway, protocol::effects::LocalInput::Replica(older));
+            }
             for local in route::link_up(node, Incarnation(run), is_node) {
                 self.hand_on(at, Part::Gateway, local);
             }

@@ -2,6 +2,7 @@
 //!
 //! # Invariants
 //!
+//! * The operator upgrades node by node only from the floor on (V7).
 //! * The operator goes back to an older build only while another voter runs it (`docs/operating/upgrade.md`).
 //! * No node ever meets an entry of a version that its build does not speak: that would stop it (I0).
 
@@ -15,7 +16,7 @@ impl World {
     pub fn upgrade(&mut self) {
         let at = self.dice.between(0, self.hosts.len() as u64 - 1) as usize;
         let (version, speaks) = (self.check.oracle.version(), self.hosts[at].speaks);
-        if !self.hosts[at].is_node || self.hosts[at].machines.is_none() {
+        if version < Version::FLOOR || !self.hosts[at].is_node || self.hosts[at].machines.is_none() {
             return;
         }
         if speaks > version && self.does_a_voter_speak_only(version, at) && self.dice.happens(400) {

@@ -149,6 +149,7 @@ impl World {
             })
             .collect();
         beginning::prepare(&mut hosts, &options);
+        crate::old_log::prepare(&mut hosts, &options);
         crate::checks::voters::prepare(&mut hosts, &options);
         let join = (1..=options.nodes).map(|at| format!("n{at}:7400")).collect();
         let mut check = Checker::new(count, options.is_clock_bound_kept, profile);

@@ -25,6 +25,7 @@ use protocol::state::{
     Answer, ClusterChange, Command, Delivery, Operation, Outcome, Put, Query, State, Submitted, TaskSpec, TaskState,
     Ticket, WorkerOffer,
 };
+use protocol::version::{Build, Version};
 use protocol::worker::{self, Worker};
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId};
 use protocol::{replica, route};
@@ -151,6 +152,10 @@ impl World {
         let mut dice = Dice(seed);
         let count = dice.below(3) + 2;
         let loss = [20, 100, 1_000_000][usize::try_from(dice.below(3)).expect("small")];
+        let mut state = State::default();
+        for version in (2..=Version::NEWEST.0).map(Version) {
+            state.raise(version).expect("it is the next version");
+        }
         let mut world = Self {
             dice,
             now: START,
@@ -160,7 +165,7 @@ impl World {
             last_link: 0,
             busy: BTreeMap::new(),
             log: Log {
-                state: State::default(),
+                state,
                 leader: None,
                 epoch: Epoch(0),
                 base: (ClusterTime(0), START),
@@ -255,7 +260,8 @@ impl World {
 
     fn machines(&mut self, name: NodeId, incarnation: Incarnation) -> Node {
         let slots = u32::try_from(1 + self.dice.below(4)).expect("small");
-        let offer = WorkerOffer { slots, kinds: ["echo".to_owned()].into(), ..WorkerOffer::default() };
+        let build = Some(Build { speaks: Version::NEWEST, release: "simulated".into() });
+        let offer = WorkerOffer { slots, build, kinds: ["echo".to_owned()].into(), ..WorkerOffer::default() };
         let profile = Profile::LAN;
         let settings = client::Config {
             node: name,

@@ -4,9 +4,9 @@
 //! one remote actor: the peer's *gateway*, which receives all messages for that process.
 //!
 //! But a session creates a local *mirror* of every actor that its peer announces, and adds the mirrors to the process
-//! groups of this process. Nodes up to release 0.9.0 announce all actors of their application, in one frame of any
-//! size. So the filter reads the beginning of each frame and skips all announcements. From the groups of the peer's
-//! gateway, it takes the gateway's id and the kinds of message that it can read (see `gateway.rs`).
+//! groups of this process. A peer can announce any number of actors, in one frame of any size. So the filter reads the
+//! beginning of each frame and skips all announcements. From the groups of the peer's gateway, it takes the gateway's
+//! id and the cluster version that the peer speaks (see `gateway.rs`).
 //!
 //! A frame of ractor_cluster is its length in eight bytes, followed by a message in Protocol Buffers. The
 //! filter first reads the *head* of a frame, which is its length and just enough bytes to tell what it is. `classify`
@@ -78,7 +78,7 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
             return AnnouncementStage::Pass { from: 0, rest };
         }
 
-        // Of the others, only a `PgJoin` is of interest. The names of the gateway's groups say what it can read.
+        // Of the others, only a `PgJoin` is of interest. The names of the gateway's groups say which version it speaks.
         let Some((group, actor)) = field_content(JOIN, control).and_then(first_member) else {
             return AnnouncementStage::Skip { rest };
         };
@@ -237,13 +237,13 @@ mod tests {
         let long_spawn =
             frame(&[&[field_key(CONTROL), 0x84, 0x40, field_key(SPAWN), 0x81, 0x40][..], &[1; 8193]].concat());
         let spawn = frame(&field(CONTROL, &field(SPAWN, &field(SPAWNED_ACTOR, ACTOR))));
-        let groups = ["workers", "g", "g/bundles", "g"].map(join).concat();
+        let groups = ["workers", "g", "g/speaks/12", "g/application", "g"].map(join).concat();
         for piece in [1, 3, 8, 9, 5000] {
             let gateway = Arc::new(PeerGateway::new("g".into()));
             let stream = [&cast, &long_spawn, &groups, &ping, &frame(&[]), &cast].map(Vec::as_slice).concat();
             let expected = [&cast, &spawn, &ping, &frame(&[]), &cast].map(Vec::as_slice).concat();
             assert_eq!(filtered(stream, piece, &gateway).await, expected, "pieces of {piece}");
-            assert!(gateway.takes_bundles() && !gateway.takes_application());
+            assert_eq!(gateway.speaks().0, 12);
         }
     }
 
@@ -251,7 +251,7 @@ mod tests {
     async fn no_damage_causes_a_panic() {
         let mut rng = SmallRng::seed_from_u64(1);
         for _ in 0..2000 {
-            let mut stream = [join("g"), join("g/bundles")].concat();
+            let mut stream = [join("g"), join("g/speaks/12")].concat();
             for _ in 0..rng.random_range(1..4) {
                 let index = rng.random_range(0..stream.len());
                 stream[index] = rng.random();

@@ -1,4 +1,4 @@
-//! The requests and responses that nodes exchange about the files of tasks, from cluster version 9 on.
+//! The requests and responses that nodes exchange about the files of tasks.
 //!
 //! The types call a request a "question" and a response an "answer". A file travels in parts: for example, a node
 //! copies an output of 600 KiB to a voter with three `Put` requests, which get `Taken`, `Taken` and `Held`.

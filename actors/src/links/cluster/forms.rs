@@ -39,7 +39,7 @@ async fn forms_never_change() {
     forms.add("cookie", cookie("photos", Some("secret")).as_bytes());
     forms.add("proof", &hello::proof("cookie", NodeId(1), 2).to_be_bytes());
     forms.add("gateway", gateway_name(NodeId(1), Incarnation(2), 3).as_bytes());
-    let [bundles, application, _] = super::gateway::groups("gateway");
+    let [bundles, application, ..] = super::gateway::groups("gateway");
     forms.add("group for bundles", bundles.as_bytes());
     forms.add("group for the application class", application.as_bytes());
     forms.finish();

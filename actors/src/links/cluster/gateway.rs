@@ -5,8 +5,8 @@
 //! mirror of that peer's gateway.
 //!
 //! The link's session of ractor_cluster announces the gateway as the only member of a few process groups. One group has
-//! the name that the hello gave. Each further group says that the gateway can read a certain kind of message, because
-//! the hello has no field for that.
+//! the name that the hello gave. The further groups tell which cluster version the process speaks, because the hello
+//! has no field for that.
 //!
 //! # Invariants
 //!
@@ -15,10 +15,11 @@
 //!   `NodeServer` of the application finds no group of ours to export.
 //! * We only send messages to a mirror. Stopping it would end its session.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use protocol::version::Version;
 use protocol::{Incarnation, NodeId};
 use ractor::message::{BoxedDowncastErr, SerializedMessage};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr};
@@ -40,8 +41,8 @@ pub(super) struct PeerGateway {
     pub(super) name: String,
     /// The local actor that stands for the gateway, as soon as the session has created it.
     pub(super) mirror: OnceLock<ActorCell>,
-    takes_bundles: AtomicBool,
-    takes_application: AtomicBool,
+    /// The newest cluster version that the peer may speak, or zero if its groups name none.
+    speaks: AtomicU16,
 }
 
 /// The connection of a link.
@@ -59,24 +60,22 @@ impl LinkGateway {
 
 impl PeerGateway {
     pub(super) fn new(name: String) -> Self {
-        Self { name, mirror: OnceLock::new(), takes_bundles: false.into(), takes_application: false.into() }
+        Self { name, mirror: OnceLock::new(), speaks: 0.into() }
     }
 
     /// Notes a group that the peer has announced.
     pub(super) fn note_group(&self, group: &[u8]) {
-        match group.strip_prefix(self.name.as_bytes()).map(str::from_utf8) {
-            Some(Ok(BUNDLES)) => self.takes_bundles.store(true, Ordering::Relaxed),
-            Some(Ok(APPLICATION)) => self.takes_application.store(true, Ordering::Relaxed),
-            _ => {}
-        }
+        let speaks = match group.strip_prefix(self.name.as_bytes()).map(str::from_utf8) {
+            Some(Ok(APPLICATION)) => Some(Version::FLOOR.0),
+            Some(Ok(suffix)) => suffix.strip_prefix(SPEAKS).and_then(|number| number.parse().ok()),
+            _ => None,
+        };
+        self.speaks.fetch_max(speaks.unwrap_or(0), Ordering::Relaxed);
     }
 
-    pub(super) fn takes_bundles(&self) -> bool {
-        self.takes_bundles.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn takes_application(&self) -> bool {
-        self.takes_application.load(Ordering::Relaxed)
+    /// Returns the newest cluster version that the peer may speak.
+    pub(super) fn speaks(&self) -> Version {
+        Version(self.speaks.load(Ordering::Relaxed))
     }
 }
 
@@ -85,12 +84,8 @@ impl Wire for GatewayWire {
         self.peer.mirror.get().is_some()
     }
 
-    fn takes_bundles(&self) -> bool {
-        self.peer.takes_bundles()
-    }
-
-    fn takes_application(&self) -> bool {
-        self.peer.takes_application()
+    fn peer_speaks(&self) -> Version {
+        self.peer.speaks()
     }
 
     fn put(&self, frame: Vec<u8>) {
@@ -158,14 +153,17 @@ pub(super) fn gateway_name(node: NodeId, incarnation: Incarnation, random: u64) 
 }
 
 /// Returns the groups of our gateway. The group with the plain name comes last, because its announcement brings the
-/// link up. By then the peer knows which kinds of message the gateway reads.
-pub(super) fn groups(name: &str) -> [String; 3] {
-    [BUNDLES, APPLICATION, ""].map(|ability| format!("{name}{ability}"))
+/// link up. By then the peer knows which version this process speaks.
+pub(super) fn groups(name: &str) -> [String; 4] {
+    [BUNDLES, APPLICATION, &format!("{SPEAKS}{}", Version::NEWEST), ""].map(|suffix| format!("{name}{suffix}"))
 }
 
-/// The suffix of the group of a gateway that reads bundles, which are several messages in one envelope.
+/// The start of the suffix that names the newest cluster version of the build, as in `/speaks/12`.
+const SPEAKS: &str = "/speaks/";
+
+/// The suffix without which release 0.11.0 sends no bundles, which are several messages in one envelope.
 const BUNDLES: &str = "/bundles";
 
-/// The suffix of the group of a gateway that reads messages of the application class, which carries the frames of
-/// sharded actors.
+/// The suffix without which release 0.11.0 sends no frames of sharded actors. That release names no version, so a peer
+/// with only this suffix speaks at most [`Version::FLOOR`].
 const APPLICATION: &str = "/application";

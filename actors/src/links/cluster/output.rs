@@ -6,7 +6,7 @@
 //!
 //! In this module, *output* means the text of that log, and not a task's result.
 //!
-//! A request begins with four magic bytes. They tell whether a [`LogView`] follows, which older nodes do not know.
+//! A request begins with four magic bytes. They tell whether a [`LogView`] follows.
 //!
 //! # Invariants
 //!

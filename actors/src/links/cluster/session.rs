@@ -30,6 +30,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::version::Version;
 use ractor::pg::{self, GroupChangeMessage};
 use ractor::registry::PidLifecycleEvent;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort, SpawnErr, SupervisionEvent};
@@ -147,10 +148,9 @@ impl PrivateSession {
         let Some(mirror) = myself.get_children().into_iter().find(|child| !child.get_id().is_local()) else { return };
         self.peer.mirror.get_or_init(|| mirror);
         self.fatal.catch("the start of a link", || self.link.raise());
-        // A peer that takes no messages of applications runs an earlier release.
-        if !self.peer.takes_application() {
-            // Releases up to 0.9.0 wait for the end of our announcements, or else for our first envelope. `nudge` sends
-            // one without a message.
+        // An unsupported release counts the link as up only after our first envelope. Before that, it would send no
+        // request, and so never learn why it is refused.
+        if self.peer.speaks() < Version::FLOOR {
             self.link.nudge();
         }
     }

@@ -26,7 +26,7 @@ pub enum OutputStream {
     Stdout,
     /// The standard error.
     Stderr,
-    /// The archive of the files that it returns. Since cluster version 10.
+    /// The archive of the files that it returns.
     Returned,
 }
 

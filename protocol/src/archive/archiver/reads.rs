@@ -21,7 +21,6 @@ use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Query};
 use crate::types::{Nanos, TaskId};
-use crate::version::Version;
 
 impl<S: ArchiveDisk> Archiver<S> {
     /// Answers a read, or lets it wait for a file until this time.
@@ -56,8 +55,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// Returns a part of the first stored file whose bundle number is `first` or higher.
     ///
     /// If no node that responds has an intact copy, the backup gets the tasks that are still readable, or one empty
-    /// part if there are none. So a bundle without any part is one that was removed during the backup. Releases before
-    /// cluster version 11 would refuse such a backup, so in their clusters a lost file is left out.
+    /// part if there are none. So a bundle without any part is one that was removed during the backup.
     fn part_for_backup(
         &mut self,
         read: &ArchiveRead,
@@ -81,13 +79,12 @@ impl<S: ArchiveDisk> Archiver<S> {
                 }
             };
 
-            // The file is missing or damaged here. Skip it if it was removed, or if it is lost in an older cluster.
-            let marks_losses = read.version() >= Version::V11 && !is_on(Bug::OmitsLostFiles);
-            if self.is_removed(name) || (!marks_losses && self.is_lost(name)) {
+            // The file is missing or damaged here. Skip it if it was removed.
+            if self.is_removed(name) || (is_on(Bug::OmitsLostFiles) && self.is_lost(name)) {
                 continue;
             }
             // Otherwise wait for a fetch of an intact copy. Only after that has failed does the backup get `part`.
-            let is_given_up = marks_losses && self.fetcher.has_just_failed(self.now, name);
+            let is_given_up = !is_on(Bug::OmitsLostFiles) && self.fetcher.has_just_failed(self.now, name);
             return if is_given_up { Ok(Some(part)) } else { Err(Unavailable(name)) };
         }
         Ok(None)

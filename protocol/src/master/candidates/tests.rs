@@ -15,7 +15,6 @@ use crate::state::{
     Requirements, State, TaskSpec, WorkerOffer,
 };
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq, SessionId, TaskId};
-use crate::version::Version;
 
 const OWN: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -51,7 +50,7 @@ fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
         for round in 0..200 {
             let (now, pauses) = (ClusterTime(100 * (round + dice.below(3))), &orders[dice.below(2) as usize]);
             (0..3).for_each(|_| change(dice, &mut workers, &mut faults, now));
-            workers.set_pauses(pauses, Version::NEWEST);
+            workers.set_pauses(pauses);
             workers.refresh(now);
             let cluster = ClusterView { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now };
             placed += compare(dice, Walk { cluster, pauses, taken: Vec::new() }, seed);
@@ -62,10 +61,10 @@ fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
             assert_eq!(workers.nodes(), workers.values().filter(|it| it.route.is_none()).count(), "seed {seed}");
         }
         workers.retain(|_, _| false);
-        workers.set_pauses(&orders[0], Version::NEWEST);
+        workers.set_pauses(&orders[0]);
         workers.refresh(ClusterTime(0));
         let mut empty = WorkerTable::new(OWN);
-        empty.set_pauses(&orders[0], Version::NEWEST);
+        empty.set_pauses(&orders[0]);
         assert_eq!(workers, empty, "seed {seed}: departed workers leave nothing behind");
     }
     assert!(placed > 5_000, "only {placed} tasks found a worker");

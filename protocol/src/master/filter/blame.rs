@@ -263,8 +263,7 @@ impl<'a> Blame<'a> {
         self.choose(node, self.all_gpus(node), |_| true).unwrap_or_default().0
     }
 
-    /// Returns the GPUs of a worker, or `None` if the task is not granted specific GPUs. That is the case if it needs
-    /// none, and before cluster version 9.
+    /// Returns the GPUs of a worker, or `None` if the task needs none.
     fn all_gpus(&self, node: NodeId) -> Option<GpuSet> {
         self.cluster.gpus_for(node, self.class.requirements).map(|offer| offer.all)
     }

@@ -92,7 +92,7 @@ impl Candidates<'_> {
 
         self.check_offer(requirements, node)?;
         let worker = self.examine(node);
-        let load_rank = worker.check_slot(&requirements.kind, may_prefetch)?;
+        let load_rank = worker.check_slot(may_prefetch)?;
         // A worker may be running a suspect, a task that may have killed other workers, in isolation.
         worker.isolation.check(task)?;
         // While parents wait at a worker, it keeps capacity for their children. `closed` has the nesting depths at
@@ -137,9 +137,7 @@ impl Candidates<'_> {
             // can run the task.
             Unfit::DECLINED.unless(!self.cluster_view().is_ruled_out(node, requirements))?;
             Unfit::FLAPPING.unless(!self.cluster_view().is_paused_for(node, requirements))?;
-            // As a shortcut, the master can grant a task in the same log entry that submits it, and then sets
-            // `skips_shared`. A worker that divides its slots among task types (`shares`) is left out of that shortcut.
-            return Unfit::SLOTS_TAKEN.unless(!self.skips_shared || offer.shares.is_empty());
+            return Ok(());
         }
         // `offers()` has every reachable worker that offers slots and is not drained, so this worker is refused. The
         // rest only finds the most specific reason.

@@ -120,7 +120,7 @@ impl Replica {
     pub(in crate::replica) fn save(&mut self, now: Nanos, effects: &mut Effects) {
         // The code below only raises the thresholds. So check the plain ones first, and most steps need not compute the
         // size of the state.
-        if !self.local_snapshots.should_save(self.compaction) {
+        if !self.local_snapshots.should_save(self.compaction) || self.is_below_floor() {
             return;
         }
         // Snapshots are taken less often if the state is large, and while another node fetches the current one.

@@ -81,7 +81,7 @@ impl Replica {
     /// removed. With `only`, tells just that node.
     pub(in crate::replica) fn announce_master(&self, only: Option<NodeId>, effects: &mut Effects) {
         // A leader is *at work* once it has applied the first entry of its epoch, unless it is transferring leadership.
-        if !self.consensus.is_at_work() {
+        if !self.consensus.is_at_work() || self.is_below_floor() {
             return;
         }
         let Some(conf) = self.consensus.conf() else { return };

@@ -76,12 +76,8 @@ impl BareState {
         let prefix = words.named.get("prefix").copied().unwrap_or_default().to_owned();
         if let Err(why) = judge(&Access { role: ClientRole::Operator, prefix }, AccessRequest::Write(&define)) {
             self.lines.push(why.to_string());
-        } else if self.state.version() >= Version::V8 {
-            self.ask_aloud(define);
-        } else if let Some(old) = define.downgraded(self.state.version()) {
-            self.ask_aloud(old);
         } else {
-            self.lines.push("the cluster is too old".into());
+            self.ask_aloud(define);
         }
     }
 

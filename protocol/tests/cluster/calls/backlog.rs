@@ -14,7 +14,6 @@ use protocol::client::{CallWork, Consistency};
 use protocol::state::bounds::{Quota, fitting};
 use protocol::state::dice::Dice;
 use protocol::state::{Operation, Purge, Query, TaskFilter, TaskRange, TaskSpec, TaskView};
-use protocol::version::Version;
 use protocol::{ClusterTime, TaskId};
 
 use crate::calls::work::{History, Kind, value};
@@ -41,13 +40,11 @@ impl World {
             return None;
         }
         let (who, oracle) = ((at, *time), &check.oracle);
-        let is_new = oracle.version() >= Version::V3;
-        let has_place = if is_new { oracle.tasks.len() < TASKS_MAX } else { oracle.unfinished < RUNNABLE_MAX };
+        let has_place = oracle.tasks.len() < TASKS_MAX;
         // Zones without a node would keep their tasks forever.
         let zones = if options.roster > 0 { 0 } else { options.nodes.min(2) as u64 };
         Some(match dice.between(0, 99) {
             0..40 if has_place => history.burst(who, load, zones, oracle, dice),
-            _ if !is_new => return None,
             40..55 => {
                 let (mebibytes, call) = (dice.pick(&[64, 64, 100, 512]), history.number());
                 history.expect_answer(call, who, Kind::Quota);
@@ -68,8 +65,7 @@ impl World {
 
     /// Submits large tasks until the cluster is full. The calls after this one show that it refuses only tasks.
     pub fn fill_the_cluster(&mut self, at: usize) -> Verdict {
-        let is_new = self.check.oracle.version() >= Version::V3;
-        if !self.options.backlog.is_some_and(|load| load.fills && is_new) {
+        if !self.options.backlog.is_some_and(|load| load.fills) {
             return Ok(());
         }
         let call = self.history.number();
@@ -140,17 +136,14 @@ impl History {
 
     /// Draws a submission of many tasks.
     fn burst(&mut self, who: (usize, u64), load: Backlog, zones: u64, oracle: &Oracle, dice: &mut Dice) -> Call {
-        let version = oracle.version();
         let can_run = oracle.unfinished - oracle.parked < RUNNABLE_MAX;
-        let is_new = version >= Version::V3;
-        let is_large = load.fills && is_new && dice.happens(600);
+        let is_large = load.fills && dice.happens(600);
         let count = if is_large { 4 } else { dice.between(load.burst / 10, load.burst) };
-        let count = if is_new { count } else { count.min(RUNNABLE_MAX as u64) };
         let size = if is_large { LARGE / 4 } else { dice.pick(&[0, 0, 300, 5_000]) };
         self.submission(who, |call| {
             let mut specs = Vec::new();
             for place in 0..count {
-                if is_new && (!can_run || dice.happens(900)) {
+                if !can_run || dice.happens(900) {
                     specs.push(parked(call, place, size, dice));
                     continue;
                 }

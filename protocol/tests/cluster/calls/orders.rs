@@ -17,7 +17,6 @@ use protocol::state::{
     Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, MasterCommand, Operation,
     PauseOperation, Rate, TaskLimits, TaskPlan, TaskSpec, TaskState,
 };
-use protocol::version::Version;
 use protocol::{Attempt, ClusterTime, Epoch, NodeId, SessionId, TaskId};
 
 use crate::calls::work::value;
@@ -91,7 +90,7 @@ impl World {
     /// Sets limits that let tasks pass one by one, and submits tasks that name them. There are more tasks than may
     /// start in one window. They end only if all permits come back and each window ends.
     pub fn let_tasks_pass_one_by_one(&mut self, at: usize) -> Verdict {
-        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
+        if self.options.plans == 0 {
             return Ok(());
         }
         let limit = Limit { at_once: Some(1), rate: Some(Rate { starts: 3, per: Duration::from_secs(1) }) };
@@ -283,7 +282,7 @@ impl Oracle {
     fn is_spared_by_drains(&self, session: SessionId) -> bool {
         let workers = self.state.master_view(Epoch(0)).nodes;
         let outside = workers.iter().find(|worker| worker.session == session).and_then(|it| it.outside.as_ref());
-        self.state.version() >= Version::V10 && outside.is_some_and(|it| it.program.can_move)
+        outside.is_some_and(|it| it.program.can_move)
     }
 
     /// Checks that an attempt is granted only with permits (D13), for no paused kind and to no drained worker.

@@ -84,7 +84,7 @@ fn a_survivor_is_adopted_after_an_outage_of_any_kind_and_length() {
             _ => (3, format!("isolate m x y\nadvance {length}ms\nheal")),
         };
         let script: [&str; 7] = [
-            &format!("cluster nodes=3 voters={voters} speaks=8 seed={seed}"),
+            &format!("cluster nodes=3 voters={voters} seed={seed}"),
             "outside x\nadvance 1s",
             "submit c a kind=hanging at=x survive=600s",
             "submit c b kind=hanging at=outside survive=600s",

@@ -72,7 +72,7 @@ impl Options {
         if !dice.happens(250) {
             return Self { plans: 50, ..self };
         }
-        let speaks = dice.pick(&[Version::NEWEST, Version::NEWEST, Version::V3, self.speaks]);
+        let speaks = dice.pick(&[Version::NEWEST, Version::NEWEST, Version::FLOOR, self.speaks]);
         Self { plans: dice.pick(&[100, 300]), speaks, ..self }
     }
 }
@@ -80,7 +80,7 @@ impl Options {
 impl World {
     /// Draws a call about plans or schedules, if the seed has them and their turn has come.
     pub fn draw_plan(&mut self, at: usize, is_full: bool) -> Option<Call> {
-        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
+        if self.options.plans == 0 {
             return None;
         }
         if !self.dice.happens(self.options.plans) {
@@ -92,17 +92,15 @@ impl World {
             return Some(self.draw_order(at, is_full));
         }
         let date = self.hosts[at].usual_date(self.time);
-        let has_dates = self.check.oracle.version() >= Version::V4;
         let Self { dice, history, check, time, .. } = self;
         let who = (at, *time);
         match drawn {
             _ if is_full => None,
-            15..60 if drawn < 20 && check.oracle.version() >= Version::V8 => Some(history.survivor(who, dice)),
-            15..60 => Some(history.planned(who, date, has_dates, dice)),
-            60..70 if has_dates => Some(history.cut_off(who, dice)),
-            60..70 => Some(history.order(who, Operation::SetDate(date))),
+            15..60 if drawn < 20 => Some(history.survivor(who, dice)),
+            15..60 => Some(history.planned(who, date, dice)),
+            60..70 => Some(history.cut_off(who, dice)),
             70..76 => history.steer(who, date, &check.oracle, dice),
-            76..82 if check.oracle.version() >= Version::V9 => history.change_setting(who, date, &check.oracle, dice),
+            76..82 => history.change_setting(who, date, &check.oracle, dice),
             _ => history.tick(who, date, &check.oracle, dice),
         }
     }
@@ -116,28 +114,23 @@ impl World {
         }
     }
 
-    /// Lets the tasks that depend on dates come to an end. Removes all schedules, or in version 3 tells a late date.
+    /// Lets the tasks that depend on dates come to an end. Removes all schedules.
     pub fn end_dates(&mut self, at: usize) -> Verdict {
-        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
+        if self.options.plans == 0 {
             return Ok(());
         }
-        if self.check.oracle.version() >= Version::V4 {
-            for name in schedules(&self.check.oracle.state).into_keys() {
-                let call = self.history.order((at, self.time), Operation::Schedule(ScheduleOperation::Remove(name)));
-                // An earlier call may remove it first. If it stays, its tasks never end.
-                self.is_served(at, call)?;
-            }
-            return Ok(());
+        for name in schedules(&self.check.oracle.state).into_keys() {
+            let call = self.history.order((at, self.time), Operation::Schedule(ScheduleOperation::Remove(name)));
+            // An earlier call may remove it first. If it stays, its tasks never end.
+            self.is_served(at, call)?;
         }
-        let late = UnixTime(self.hosts[at].usual_date(self.time).0 + 60_000);
-        let call = self.history.order((at, self.time), Operation::SetDate(late));
-        if self.is_served(at, call)? { Ok(()) } else { Err("I11 a date was not taken".into()) }
+        Ok(())
     }
 }
 
 impl History {
     /// Draws a submission of tasks with plans.
-    fn planned(&mut self, who: (usize, u64), date: UnixTime, has_dates: bool, dice: &mut Dice) -> Call {
+    fn planned(&mut self, who: (usize, u64), date: UnixTime, dice: &mut Dice) -> Call {
         let call = self.number();
         let (mut specs, mut plans) = (Vec::new(), BTreeMap::new());
         for place in 0..dice.between(1, 3) {
@@ -152,7 +145,7 @@ impl History {
             let start = dice.pick(&[None, Some(When::In(span)), Some(When::At(later))]);
             let deadline = dice.happens(300).then(|| match dice.between(1, 6_000) {
                 // Some of these dates have passed.
-                ms if has_dates && dice.happens(500) => When::At(UnixTime(date.0 + ms - 2_000)),
+                ms if dice.happens(500) => When::At(UnixTime(date.0 + ms - 2_000)),
                 ms => When::In(Duration::from_millis(ms)),
             });
             let count = if self.acknowledged.is_empty() { 0 } else { dice.between(0, 2) };
@@ -199,7 +192,7 @@ impl History {
             let (task, missed) = (TaskSpec::new(KINDS[0], ""), dice.pick(&[Missed::Once, Missed::Skip, Missed::All]));
             let mut schedule = Box::new(ScheduleDefinition::new(timing, task.into()));
             (schedule.overlap, schedule.missed) = (overlap_of(&name), missed);
-            if oracle.version() >= Version::V8 && overlap_of(&name) != Overlap::Skip {
+            if overlap_of(&name) != Overlap::Skip {
                 schedule.task.spec = TaskSpec { retries: 0, ..TaskSpec::new(hooks::KIND, "") };
                 schedule.on_failure = Some(Box::new(schedule.task.clone().into()));
             }
@@ -275,7 +268,7 @@ impl Planned {
             Some(When::In(span)) => Some(state.time() + span),
             Some(When::At(_)) | None => None,
         };
-        let is_pinned = |task: &TaskId| state.version() >= Version::V8 && state.task_stage(*task).is_some();
+        let is_pinned = |task: &TaskId| state.task_stage(*task).is_some();
         let pinned = after.iter().copied().filter(is_pinned).collect();
         Some(Self { start: time(start), deadline: time(deadline), deadline_at, after, pinned, any_end, limits })
     }

@@ -56,7 +56,7 @@ impl Options {
 impl World {
     /// Draws a task or the defaults of a node, if the seed has policies. If `is_full` is true, the call adds no task.
     pub fn draw_policy_call(&mut self, at: usize, is_full: bool) -> Option<(u64, CallWork, Duration)> {
-        if !self.options.has_policies || self.check.oracle.version() < Version::V8 || !self.dice.happens(500) {
+        if !self.options.has_policies || !self.dice.happens(500) {
             return None;
         }
         let (dice, oracle) = (&mut self.dice, &mut self.check.oracle);
@@ -74,7 +74,7 @@ impl World {
             task.plan.after.extend(oracle.policies.last);
             (task.plan.any_end, task.plan.start) = (true, Some(When::In(MIN_KEEP + Duration::from_secs(2))));
         }
-        if call.is_multiple_of(2) && oracle.version() >= Version::V9 {
+        if call.is_multiple_of(2) {
             task.options.on_failure =
                 Some(TaskDefinition::from(TaskSpec { retries: 0, ..TaskSpec::new(KIND, "") }).into());
         }

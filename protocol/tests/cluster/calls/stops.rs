@@ -8,7 +8,6 @@ use std::time::Duration;
 use protocol::client::CallWork;
 use protocol::state::dice::Dice;
 use protocol::state::{Answer, AttemptReport, Command, Operation, TaskLimits, TaskPlan, TaskSpec, When};
-use protocol::version::Version;
 use protocol::{Fence, TaskId};
 
 use crate::calls::work::{History, value};
@@ -35,7 +34,7 @@ impl History {
 impl World {
     /// Lets a handler write a checkpoint sometimes. Sometimes the checkpoint of the previous attempt arrives only now.
     pub fn write_checkpoints(&mut self, at: usize, task: TaskId, fence: Fence) {
-        let has_reports = self.options.plans > 0 && self.check.oracle.version() >= Version::V4;
+        let has_reports = self.options.plans > 0;
         if !has_reports || self.is_idle || !self.dice.happens(200) {
             return;
         }
@@ -51,7 +50,9 @@ impl World {
     /// checks its clock before its handlers continue.
     pub fn starts_after_the_stop(&self, id: TaskId) -> Verdict {
         let oracle = &self.check.oracle;
-        let Some(since) = oracle.stops_since.filter(|_| self.options.is_clock_bound_kept) else { return Ok(()) };
+        if !self.options.is_clock_bound_kept {
+            return Ok(());
+        }
         for program in &self.programs {
             let is_awaited =
                 |&(fence, other): &_| (other == id && program.can_move) || oracle.must_wait(id, other, fence);
@@ -65,7 +66,7 @@ impl World {
                 continue;
             }
             if let Some((fence, other)) =
-                host.handlers.range(since..).find(|(fence, other)| oracle.must_wait(id, **other, **fence))
+                host.handlers.iter().find(|(fence, other)| oracle.must_wait(id, **other, **fence))
             {
                 return Err(format!("D14 {id} starts while {other} still runs under {fence} on {}", host.id));
             }

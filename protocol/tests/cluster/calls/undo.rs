@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::state::{Answer, Command, Operation, Query, TaskSpec};
-use protocol::version::Version;
 use protocol::{Fence, TaskId};
 
 use crate::checks::check::Verdict;
@@ -32,7 +31,7 @@ struct Undoing {
 impl World {
     /// Lets a handler that has just started add undo records, if the seed has plans.
     pub fn add_undo_records(&mut self, at: usize, task: TaskId, fence: Fence) {
-        let has_plans = self.options.plans > 0 && self.check.oracle.version() >= Version::V3;
+        let has_plans = self.options.plans > 0;
         if !has_plans || self.is_idle || !self.dice.happens(200) {
             return;
         }

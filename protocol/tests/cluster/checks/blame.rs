@@ -108,10 +108,6 @@ impl BlameLaws {
                 for Grant { worker, work, .. } in
                     self.failed.iter().filter(|it| it.task == id || it.work == grant.work).cloned()
                 {
-                    // A master that begins just after the raise may find a report with only the kind.
-                    if state.version() < Version::V9 {
-                        self.proven.insert((worker, Work { job: None, tenant: String::new(), ..work.clone() }));
-                    }
                     self.proven.insert((worker, work));
                 }
             }
@@ -124,7 +120,7 @@ impl BlameLaws {
         let peers = view.tasks.iter().filter(|peer| Work::of(&need_of(peer)) == Work::of(&need));
         let settled = peers.filter_map(|peer| peer.assigned).filter(|grant| grant.since + LAG < view.time);
         settled.filter_map(|grant| view.nodes.iter().find(|it| it.session == grant.session)).any(|it| {
-            let is_drained = pauses.drains(it.node, it.outside.as_ref(), view.waiting.version());
+            let is_drained = pauses.drains(it.node, it.outside.as_ref(), Version::NEWEST);
             let is_tried =
                 self.failed.iter().any(|failure| failure.worker == it.node && failure.work.kind == need.kind)
                     || task

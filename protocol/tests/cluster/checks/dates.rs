@@ -16,8 +16,6 @@ use crate::checks::oracle::Oracle;
 /// The dates that leaders have told.
 #[derive(Default)]
 pub struct Dates {
-    /// True if the present leader has begun in a cluster with dates.
-    is_required: bool,
     /// The last date, with the time of its entry.
     told: Option<(UnixTime, ClusterTime)>,
     /// The dates before this one passed while the cluster was out.
@@ -31,15 +29,10 @@ pub struct Dates {
 pub type Schedules = BTreeMap<String, (ScheduleView, Skips)>;
 
 impl Oracle {
-    /// Follows the first entry of an epoch.
-    pub fn begin_dates(&mut self) {
-        self.dates.is_required = self.version() >= Version::V4;
-    }
-
-    /// Checks that an entry begins with the date.
+    /// Checks that an entry begins with the date, from the floor on.
     pub fn has_date(&self, commands: &[Command]) -> Verdict {
         let has_date = matches!(commands.first(), Some(Command::Date(_)));
-        if has_date || !self.dates.is_required { Ok(()) } else { Err("D16 an entry has no date".into()) }
+        if has_date || self.version() < Version::FLOOR { Ok(()) } else { Err("D16 an entry has no date".into()) }
     }
 
     /// Checks that the state has the date of the leader, whatever it had before.
@@ -119,7 +112,7 @@ pub fn intervals_return(state: &State, now: UnixTime) -> Verdict {
         let Timing::Every(span) = view.schedule.timing else { continue };
         let next = returns.iter().find(|due| due.name == name).map_or(view.next, |due| due.next);
         let latest_ms = now.0 + span.as_millis() as u64 * 3 / 2 + 5_000;
-        if state.version() >= Version::V9 && !view.is_paused && next.0 > latest_ms {
+        if !view.is_paused && next.0 > latest_ms {
             return Err(format!("D51 {name} waits until {next} at {now}"));
         }
     }

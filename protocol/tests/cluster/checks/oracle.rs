@@ -95,8 +95,6 @@ pub struct Oracle {
     pub ticks: Ticks,
     /// The dates of the leaders.
     pub dates: Dates,
-    /// The first fence that can have been granted in version 4. From it on, permits wait for the stop.
-    pub stops_since: Option<Fence>,
     /// The attempts that have lost their grant and may still run.
     pub stopping: BTreeMap<TaskId, Fence>,
     /// The orders of operators, and the tasks that have permits.
@@ -193,10 +191,7 @@ impl Oracle {
         self.expired.clear();
         let mut changes = Vec::new();
         match &entry.payload {
-            Payload::Noop => {
-                self.state.begin_epoch(entry.time, &mut changes);
-                self.begin_dates();
-            }
+            Payload::Noop => self.state.begin_epoch(entry.time, &mut changes),
             Payload::Config(conf) => {
                 self.state.configure(entry.time, conf, &mut changes);
                 self.conf = Some(conf.clone());
@@ -219,9 +214,6 @@ impl Oracle {
                     );
                     let due = if is_about_schedules { schedules(&self.state) } else { Default::default() };
                     let answer = self.state.apply(entry.time, command, &mut changes);
-                    if self.version() >= ClusterVersion::V4 {
-                        self.stops_since.get_or_insert(Fence(before.0));
-                    }
                     self.follow_date(command)?;
                     each_failure_has_one_hook(&self.state, &changes)?;
                     self.every_date_is_accounted_for(command, &due, &changes)?;
@@ -577,8 +569,7 @@ impl Oracle {
         match (operation, answer) {
             (Operation::SetQuota(quota), Answer::Ok) => self.quota = *quota,
             (Operation::Submit(_), Answer::Submitted(tasks)) if tasks.iter().any(|task| task.fresh) => {
-                let is_new = self.version() >= ClusterVersion::V3;
-                let most = if is_new { self.quota.0 / 8 * 7 } else { 26 << 20 };
+                let most = self.quota.0 / 8 * 7;
                 if self.waiting > most {
                     return Err(format!("I10 the backlog has {} bytes of inputs, and may have {most}", self.waiting));
                 }
@@ -586,7 +577,7 @@ impl Oracle {
             (Operation::Submit(_), _) => {}
             // Only tasks fill a simulated cluster.
             (Operation::Put(_) | Operation::Right(_), Answer::Refused(Refused::Quota(why)))
-                if self.version() >= ClusterVersion::V8 && why.contains("all that is kept") =>
+                if why.contains("all that is kept") =>
             {
                 return Err(format!("D22 tasks left no room for {operation:?}"));
             }

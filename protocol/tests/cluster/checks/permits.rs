@@ -5,7 +5,6 @@
 
 use protocol::TaskId;
 use protocol::state::{LimitView, MasterView, Query, Requirements};
-use protocol::version::Version;
 use protocol::waits::{HoldCode, PendingTask};
 
 use crate::calls::orders::LIMITS;
@@ -16,7 +15,7 @@ use crate::checks::progress::ready_tasks;
 impl Oracle {
     /// Compares the views of the limits with the grants and the stops in the log.
     pub fn permits_equal_attempts(&self) -> Verdict {
-        for name in LIMITS.into_iter().filter(|_| self.version() >= Version::V9) {
+        for name in LIMITS {
             let views = Vec::<LimitView>::try_from(self.state.query(&Query::Limit(name.into()))).unwrap_or_default();
             let (taken, attempts) = (views.first().map_or(0, |view| view.taken), self.attempts_under(name));
             if taken != attempts as u64 {
@@ -28,9 +27,6 @@ impl Oracle {
 
     /// Returns the tasks that wait only for permits which no attempt uses.
     pub fn behind_idle_permits(&self, view: &MasterView) -> Vec<(TaskId, Requirements)> {
-        if self.version() < Version::V9 {
-            return Vec::new();
-        }
         let pending = (1..).map(TaskId).zip(&self.tasks).filter(|(_, task)| !task.is_ended && task.live.is_none());
         let limited = Vec::from_iter(pending.filter_map(|(id, _)| Some((id, self.limits_of(id)?))));
         let is_idle = |name: &String| {

@@ -2,7 +2,6 @@
 //! excess leaves the room of other prefixes (D55).
 
 use protocol::state::{Capacity, JobAction, Operation, PrefixQuota, Query, Resource, RightKind, RightOperation, State};
-use protocol::version::Version;
 
 use crate::checks::check::Verdict;
 
@@ -48,7 +47,7 @@ impl QuotaUse {
     fn leaves_room(&self, state: &State) -> Verdict {
         let Capacity { taken, limit, .. } = Self::of(state).tasks;
         let (reserve, free) = (taken.saturating_sub(self.tasks.taken + JOB_BYTES), limit.saturating_sub(taken));
-        if reserve > free && state.version() >= Version::V9 {
+        if reserve > free {
             return Err(format!("J10 a job has reserved {reserve} bytes, and left {free}"));
         }
         Ok(())

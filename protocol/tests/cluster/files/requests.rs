@@ -326,7 +326,7 @@ impl World {
         let others = (!voters.is_empty()).then(|| Vec::from_iter(voters.into_iter().filter(|node| *node != me)));
         let views = Vec::<WorkerView>::try_from(state.query(&Query::VoterNodes)).expect("the answer fits");
         let zones = views.iter().filter_map(|it| Some((it.node, it.offer.zone()?.to_owned()))).collect();
-        let exchanges_files = state.version() >= Version::V9;
+        let exchanges_files = state.version() >= Version::FLOOR;
         let details = match pauses {
             Ok(Answer::Pauses(pauses)) => Some(VoterDetails { drained: pauses.workers.clone(), zones }),
             _ => None,

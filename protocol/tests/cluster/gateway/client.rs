@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use protocol::state::ClientEnd;
-use protocol::version::Version;
 use protocol::{Revision, SessionId};
 use zookeeper::ConnectionId;
 use zookeeper::wire::{AUTH_XID, ConnectRequest, FRAME_MAX, PING_XID, Password, Request, Watches, Welcome, take_frame};
@@ -157,10 +156,6 @@ impl World {
 
     /// Checks that every client has a connection and all its replies, long after the faults (I11).
     pub fn zookeeper_clients_are_served(&mut self) -> Verdict {
-        // A voter that has lost its disk early keeps the version from rising until it is replaced (V1).
-        if self.check.oracle.version() < Version::V3 {
-            return Ok(());
-        }
         let is_served =
             |client: &Client| client.link.as_ref().is_some_and(|it| it.is_welcomed && it.pending.is_empty());
         let are_served = self.run_while(self.time + 20 * SECOND, |world| world.zookeeper.all.iter().all(is_served))?;

@@ -154,7 +154,7 @@ impl World {
         let server = self.server(at).expect("it has just looked");
         server.led_at = if status.master_fresh { Some(time) } else { server.led_at };
         match server.led_at {
-            _ if status.part == Part::Outside || status.version < Version::V3 => Service::None,
+            _ if status.part == Part::Outside || status.version < Version::FLOOR => Service::None,
             Some(led_at) if is_stubborn || time - led_at <= 2 * SECOND => Service::Full,
             _ => Service::ReadOnly,
         }

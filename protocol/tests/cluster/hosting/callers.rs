@@ -11,7 +11,6 @@ use protocol::state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, Answer, NewMessage, Operation, Query, ReplyState,
     Sent, SetPurpose,
 };
-use protocol::version::Version;
 
 use super::bank::{ACCOUNTS, SPARE, account, words};
 use super::ledger::dead_letters;
@@ -42,7 +41,7 @@ impl World {
             810..840 => &["balance", "fail", "task"],
             840..865 => &["task", "misdirect", "balance"],
             865..868 => &["balance", "poison"],
-            868..930 if self.check.oracle.version() >= Version::V8 => &[&ask, "await", "origin"],
+            868..930 => &[&ask, "await", "origin"],
             _ => &["balance"],
         };
         self.send_messages(at, actor, lines, is_call, once.as_deref());

@@ -12,7 +12,6 @@ use protocol::state::{
     Query, Refused, ReplyState, Room, Sent, SetPurpose, ShardAction, ShardOperation, State, StateChange, TaskState,
     TurnEffect, TurnResult, Turns,
 };
-use protocol::version::Version;
 use protocol::{ClusterTime, Fence, MessageId, Revision, SessionId, TaskId};
 
 use super::bank::account;
@@ -44,20 +43,13 @@ pub struct Ledger {
     awaited: BTreeMap<TaskId, usize>,
     /// The part of the quota that is taken.
     fill: f64,
-    /// True if the cluster has version 8.
-    keeps_ids: bool,
-    /// True if the cluster has version 9.
-    frees_keys: bool,
 }
 
 impl Ledger {
     /// Follows a command that is no repetition of an answered request.
     pub fn follow(&mut self, &Applied { command, before, answer, changes, state }: &Applied<'_>) -> Verdict {
         (self.time, self.before) = (state.time(), before);
-        self.keeps_ids = state.version() >= Version::V8;
-        self.frees_keys = state.version() >= Version::V9;
         for mailbox in self.actors.values_mut() {
-            mailbox.keeps_ids = self.keeps_ids;
             mailbox.holdover.take_if(|(host, _)| !state.has_session(host.session));
         }
         let mut change = None;
@@ -133,7 +125,7 @@ impl Ledger {
             && matches!(answer, Answer::Actors(_) | Answer::Refused(Refused::Quota(_)))
         {
             for mailbox in self.actors.values_mut() {
-                mailbox.confirm(received, self.frees_keys && kind.purpose == SetPurpose::Actors);
+                mailbox.confirm(received, kind.purpose == SetPurpose::Actors);
             }
         }
         match (action, answer) {
@@ -349,7 +341,6 @@ impl Ledger {
 
     fn mailbox(&mut self, actor: &ActorId) -> &mut Mailbox {
         let mailbox = self.actors.entry(actor.clone()).or_default();
-        mailbox.keeps_ids = self.keeps_ids;
         mailbox
     }
 }

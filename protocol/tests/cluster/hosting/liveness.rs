@@ -1,7 +1,6 @@
 //! The checks of shards and actors after the faults have ended (I11, I13).
 
 use protocol::state::SetPurpose;
-use protocol::version::Version;
 
 use super::bank::{ACCOUNTS, Account, OPENING_BALANCE, account, money_in};
 use super::holders::shard_set;
@@ -64,8 +63,7 @@ impl World {
     }
 
     fn has_actors(&self) -> bool {
-        // A voter that has lost its disk early may keep the cluster at its first version.
-        self.options.actors.is_some() && self.check.oracle.version() >= Version::V6
+        self.options.actors.is_some()
     }
 
     fn all_messages_are_handled(&self) -> Verdict {

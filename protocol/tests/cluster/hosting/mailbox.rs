@@ -23,8 +23,6 @@ pub struct Mailbox {
     pub version: u32,
     /// The former host that still runs a batch, and the stamp of that.
     pub holdover: Option<(Host, Revision)>,
-    /// True if the cluster has version 8.
-    pub keeps_ids: bool,
     /// The responses that are due, each with the number of its wait.
     pub answers: Vec<(usize, AwaitedOutcome)>,
     pub letters: VecDeque<Letter>,
@@ -165,7 +163,7 @@ impl Mailbox {
         if let Some(wait) = letter.wait {
             self.answers.push((wait, result.map_or_else(AwaitedOutcome::ActorFailed, AwaitedOutcome::Value)));
         } else if !letter.message.is_call && result.is_err_and(|failure| failure != ActorFailure::Removed) {
-            if let Some((until, _)) = letter.id.and_then(|id| self.stored.get_mut(&id)).filter(|_| self.keeps_ids) {
+            if let Some((until, _)) = letter.id.and_then(|id| self.stored.get_mut(&id)) {
                 *until = ClusterTime::NEVER;
             }
             self.dead.push(letter);
@@ -179,7 +177,7 @@ impl Mailbox {
         if let Some((until, _)) = self.stored.get_mut(&id).filter(|(until, _)| *until == ClusterTime::NEVER) {
             *until = time + message.keep;
         }
-        if is_replayed && self.keeps_ids {
+        if is_replayed {
             let (until, once) = self.stored.remove(&id).unwrap_or((time, None));
             (message.keep, message.once) = (until.since(time), once);
             self.replaced.extend(self.results.remove_entry(&id));
@@ -191,10 +189,7 @@ impl Mailbox {
 
     /// Appends the message of an actor or a timer.
     pub fn receive(&mut self, body: Bytes) -> &mut Letter {
-        self.letters.push_back(Letter::one_way(
-            body,
-            if self.keeps_ids { MessageOrigin::Actor } else { MessageOrigin::Client },
-        ));
+        self.letters.push_back(Letter::one_way(body, MessageOrigin::Actor));
         self.letters.back_mut().expect("it was just added")
     }
 

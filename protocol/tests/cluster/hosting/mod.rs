@@ -120,7 +120,7 @@ impl World {
         match what {
             ToHosting::Tick => {
                 self.plan_hosting(at);
-                if self.check.oracle.version() >= Version::V6 {
+                if self.check.oracle.version() >= Version::FLOOR {
                     self.draw_memberships(at);
                     self.draw_messages(at);
                 }

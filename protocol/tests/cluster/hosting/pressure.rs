@@ -23,11 +23,10 @@ use super::ledger::dead_letters;
 use super::{Ledger, set_of};
 use crate::bare_state::{BareState, restored};
 use crate::naive_tree::Applied;
-use crate::script::Words;
 
 /// Runs these seeds, and checks that they have reached the limits.
 pub fn run_under_pressure(seeds: Range<u64>) {
-    let (mut bare, ballast) = (BareState::new(&Words::of("state")), Bytes::from(vec![0; 1 << 19]));
+    let (mut bare, ballast) = (BareState::new(), Bytes::from(vec![0; 1 << 19]));
     for number in 0..2 * BALLAST_MIB {
         assert!(matches!(
             bare.execute(Operation::Put(Put::new(number.to_string(), ballast.clone()))),

@@ -30,7 +30,7 @@ impl World {
         if !self.options.has_jobs || !self.dice.happens(600) {
             return None;
         }
-        let is_steering = self.check.oracle.version() >= Version::V9 && self.dice.happens(250);
+        let is_steering = self.dice.happens(250);
         let dice = &mut self.dice;
         let job = JobRef::new(dice.pick(&["a", "b"]), None);
         let action = match JobView::try_from(self.check.oracle.state.query(&Query::Jobs(JobQuery::Job(job.clone())))) {

@@ -6,7 +6,6 @@ mod files;
 use std::collections::BTreeMap;
 
 use protocol::state::*;
-use protocol::version::Version;
 
 use super::observation::{Observation, all_jobs, is_archived, is_pinned, steps_of};
 use super::{Results, variant};
@@ -191,8 +190,7 @@ impl Census {
                 let mut effects = reports.iter().filter_map(|it| it.work.turns()).flat_map(|(turns, _)| &turns.effects);
                 let meets_other = effects.any(|it| matches!(it, TurnEffect::Submit(spec) if is_of_other_kind(spec)));
                 let is_accepted = *answer == Answer::Actors(ActorAnswer::Judged(vec![true]));
-                let is_new = before.state.version() >= Version::V9;
-                self.add("actor awaits the once key of another kind", meets_other && is_accepted && is_new);
+                self.add("actor awaits the once key of another kind", meets_other && is_accepted);
             }
             _ => {}
         }

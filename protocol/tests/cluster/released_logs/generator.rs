@@ -43,8 +43,8 @@ pub struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    /// Returns a log. Of eight seeds, one begins at version 3, two have a small quota, two pass to successors, two have
-    /// the quota of a prefix, and one begins at the previous version. The logs of odd seeds have an archive.
+    /// Returns a log. Of eight seeds, two have a small quota, two pass to successors, two have the quota of a prefix,
+    /// and two begin at the previous version. The logs of odd seeds have an archive.
     pub fn log(seed: u64, census: &'a mut Census) -> Vec<Record> {
         let mut state = State::default();
         state.found(&[NodeId(1)], 1);
@@ -52,7 +52,7 @@ impl<'a> Generator<'a> {
             dice: Dice(seed),
             log: vec![Record::Image(state.image().collect())],
             state,
-            version: Version::FIRST,
+            version: Version::default(),
             tasks: Vec::new(),
             archived: Vec::new(),
             client: (SessionId(0), Seq(0)),
@@ -63,8 +63,7 @@ impl<'a> Generator<'a> {
         };
         for phase in 0..PHASES {
             this.raise_to(match seed % 8 {
-                0 => Version(3 + phase),
-                7 if phase < 3 => Version(Version::NEWEST.0 - 1),
+                0 | 7 if phase < 3 => Version::FLOOR,
                 _ => Version::NEWEST,
             });
             if seed % 2 == 1 {
@@ -168,7 +167,7 @@ impl<'a> Generator<'a> {
 
     /// Draws the name of the token that sends a request, if the cluster stores such names.
     fn submitter(&mut self) -> Option<String> {
-        (self.version >= Version::V10 && self.dice.happens(300)).then(|| draws::name(&mut self.dice))
+        (self.dice.happens(300)).then(|| draws::name(&mut self.dice))
     }
 
     /// Sends the request of a client or an operator about a task.
@@ -237,7 +236,7 @@ impl<'a> Generator<'a> {
         let is_blind = self.dice.happens(120);
         let task = self.pick(|it| if is_blind { it.stage == TaskStage::Pending } else { state.is_queued(it.task) })?;
         let attempt = Attempt { task: task.task, number: task.view?.attempts + 1 };
-        let grant = Command::Master(if task.definition.options.resources.gpus > 0 && self.version >= Version::V9 {
+        let grant = Command::Master(if task.definition.options.resources.gpus > 0 {
             MasterCommand::AssignGpus { attempt, session, gpus: draws::gpu(&mut self.dice) }
         } else {
             MasterCommand::Assign { attempt, session }
@@ -381,7 +380,7 @@ impl<'a> Generator<'a> {
             build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
             ..WorkerOffer::default()
         });
-        if self.version >= Version::V9 && self.dice.happens(400) {
+        if self.dice.happens(400) {
             draws::add_worker_facts(&mut self.dice, &mut offer);
         }
         let (incarnation, ttl) = (Incarnation(self.log.len() as u64), draws::seconds(&mut self.dice, &[60, 600]));
@@ -405,8 +404,6 @@ impl<'a> Generator<'a> {
     }
 
     fn request(&mut self, operation: Operation) -> Option<Answer> {
-        let operation =
-            if operation.since() <= self.version { operation } else { operation.downgraded(self.version)? };
         if !self.state.has_session(self.client.0) {
             let Answer::Registered(session) = self.apply(Command::Register { ttl: MAX_TTL })? else { return None };
             self.client = (session, Seq(0));

@@ -96,7 +96,7 @@ impl Player for BareWorkflows {
 
 impl BareWorkflows {
     pub fn new() -> Self {
-        let mut bare = BareState::new(&Words::of("state"));
+        let mut bare = BareState::new();
         bare.run(&format!("open 1 kind={KIND} ttl=86400s"));
         bare.execute(set_limit(1));
         let client = register(&mut bare.state);

@@ -6,7 +6,6 @@ use protocol::TaskId;
 use protocol::client::CallWork;
 use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{Operation, Remedy, Replay, ReplayChoice, SignalWithStart, StepAction, TaskStage, When};
-use protocol::version::Version;
 
 use super::laws::records;
 use super::programs::{Action, KIND, Program, SIGNALS, draw_workflow, set_limit};
@@ -18,7 +17,7 @@ impl World {
     /// Draws the next call of a process, unless many are pending.
     pub(super) fn draw_workflow_call(&mut self, at: usize) {
         let pending = self.workflows.requests.values().filter(|it| it.at == at && it.fence.is_none()).count();
-        if !self.is_stormy() || self.check.oracle.version() < Version::V10 || pending >= CALLS_MAX {
+        if !self.is_stormy() || pending >= CALLS_MAX {
             return;
         }
         let has_room = self.laws().open.len() < OPEN_MAX;

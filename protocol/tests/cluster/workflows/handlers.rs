@@ -11,7 +11,6 @@ use protocol::state::{
     Answer, JobTask, NewChildren, Operation, Outcome, Query, RefusalCode, Refused, StepAction, StepKind, StepOutcome,
     StepQuery, StepRecord, Suspension, TaskDefinition, When,
 };
-use protocol::version::Version;
 use protocol::worker::RunOrder;
 use protocol::{Fence, TaskId};
 
@@ -122,7 +121,7 @@ impl World {
                 if self.workflows.handlers[&fence].has_won_with(record) {
                     return self.store_win(fence, &record.name);
                 }
-                if self.check.oracle.state.version() >= Version::V11 && self.is_unlucky(150) {
+                if self.is_unlucky(150) {
                     self.report_win(fence, &record.name);
                 }
                 self.go_on(fence, Some(&record.name));

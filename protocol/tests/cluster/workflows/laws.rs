@@ -11,7 +11,6 @@ use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, Remedy,
     SignalWithStart, State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskPart, TaskStage,
 };
-use protocol::version::Version;
 use protocol::{ClusterTime, Fence, TaskId};
 
 use super::model::Task;
@@ -96,7 +95,7 @@ impl Laws {
         self.end_races(state);
         self.keys_have_one_task()?;
         self.open.iter().try_for_each(|id| self.compare(*id, state))?;
-        for id in self.open.iter().filter(|_| state.version() >= Version::V10) {
+        for id in &self.open {
             self.tasks.get_mut(id).expect("an open task is known").follow_ends(&records(state, *id))?;
         }
         self.open = self.open.iter().copied().filter(|id| !self.is_over(*id)).collect();
@@ -182,7 +181,7 @@ impl Laws {
             ClusterChange::Pending { attempt, not_before, .. } => {
                 let options = details(state, id).map(|it| it.definition.options);
                 let is_plain = options.is_some_and(|it| !it.has_steps && !it.is_child && !it.undoes_step);
-                let is_short = is_plain && attempt.number <= 6 && state.version() >= Version::V9;
+                let is_short = is_plain && attempt.number <= 6;
                 task.short_pause = is_short.then(|| Duration::from_millis(500 << attempt.number));
                 task.end_attempt(command, state.time());
                 let is_right = task.pause.as_ref().is_none_or(|pause| pause.until == *not_before);

@@ -62,6 +62,12 @@ impl World {
                 self.queue.add(self.time + MS, Happening::Leave { at, run });
                 self.queue.add(self.time + MS, Happening::Corrected);
             }
+            // Only scripts mix builds below the floor.
+            Event::Fatal(why) if self.is_idle && self.options.old_log.is_some() && why.contains("earlier release") => {
+                self.seen.iter_mut().for_each(|seen| seen.push(super::Seen::Did(at, format!("stops: {why}"))));
+                let run = self.hosts[at].run;
+                self.queue.add(self.time, Happening::Leave { at, run });
+            }
             Event::Fatal(why) => self.judge(Err(format!("I0 {} must stop: {why}", self.hosts[at].id))),
             Event::Violation(violation) => {
                 let (rule, evidence) = (violation.rule, violation.evidence);
@@ -174,14 +180,6 @@ impl World {
 
     /// Makes a call through a host's client.
     pub fn call(&mut self, at: usize, call: u64, work: client::CallWork, timeout: std::time::Duration) {
-        // Like the client library, this sends an old cluster the form that it reads.
-        let version = self.check.oracle.version();
-        let work = match work {
-            client::CallWork::Write(operation) if operation.since() > version => {
-                client::CallWork::Write(operation.clone().downgraded(version).unwrap_or(operation))
-            }
-            work => work,
-        };
         self.hand_on(at, Part::Application, LocalInput::Client(client::Input::Call { call, work, timeout }));
     }
 }

@@ -39,8 +39,7 @@ fn random_arrivals_keep_the_laws_of_the_order() {
     for seed in 0..9 {
         let mut dice = Dice(seed);
         let (nodes, has_submitters) = (1 + seed % 2 * 2, seed >= 6);
-        let version = if has_submitters { 10 } else { 8 };
-        let mut lines = vec![format!("cluster nodes={nodes} seed={seed} speaks={version} resources\ncheck-order")];
+        let mut lines = vec![format!("cluster nodes={nodes} seed={seed} resources\ncheck-order")];
         for _ in 0..25 {
             let (tenant, cpus) = (dice.between(1, 3), dice.pick(&[0, 0, 1, 1, 2, 3, 4]));
             let (memory, limit) = (cpus * dice.between(0, 2), dice.pick(&[0, 3_200, 3_200, 6_000]));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use protocol::client::CallWork;
 use protocol::state::{Delivery, TaskSpec};
-use protocol::version::Version;
 use protocol::worker::{Address, HandoutInput, PREFETCH_WAIT};
 use protocol::{Epoch, Fence};
 
@@ -26,8 +25,7 @@ impl Options {
 impl World {
     /// Draws a burst of short tasks for the programs. Slow ones or at-most-once ones may be among them.
     pub(super) fn draw_short_tasks(&mut self, at: usize, is_full: bool) -> Option<(u64, CallWork, Duration)> {
-        if !self.options.has_prefetch || is_full || self.check.oracle.version() < Version::V8 || !self.dice.happens(100)
-        {
+        if !self.options.has_prefetch || is_full || !self.dice.happens(100) {
             return None;
         }
         let (kind, delivery) = self.dice.pick(&[

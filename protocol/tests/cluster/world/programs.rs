@@ -232,7 +232,7 @@ impl World {
             self.replace_program(index);
         }
         let program = &mut self.programs[index];
-        if program.cut_until > time || self.check.oracle.version() < Version::V4 {
+        if program.cut_until > time || self.check.oracle.version() < Version::FLOOR {
             return;
         }
         let oracle = &mut self.check.oracle;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use protocol::Epoch;
 use protocol::client::CallWork;
 use protocol::state::{Operation, Resources, TaskDefinition, TaskSpec};
-use protocol::version::Version;
 
 use super::World;
 use crate::calls::work::value;
@@ -59,7 +58,7 @@ impl World {
     }
 
     fn has_resources(&self) -> bool {
-        self.options.has_resources && self.check.oracle.version() >= Version::V8
+        self.options.has_resources
     }
 
     fn sized_tasks(&mut self, at: usize, count: u64, kind: &str, asked: &Resources) -> (u64, CallWork, Duration) {

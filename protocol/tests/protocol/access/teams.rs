@@ -29,7 +29,7 @@ pub(super) fn state_after(operations: impl IntoIterator<Item = Operation>) -> St
         offer: offer.into(),
         ttl: HOUR,
     }));
-    let mut version = Version::FIRST;
+    let mut version = Version::default();
     while version < Version::NEWEST {
         version = version.next();
         apply(Command::Raise { version });

@@ -1,7 +1,6 @@
 //! Tests of the time for which a master waits for attempts that survive outages.
 
 use protocol::state::{TaskDefinition, WorkerOffer};
-use protocol::version::{Build, Version};
 
 use super::*;
 
@@ -35,13 +34,10 @@ fn a_session_that_is_due_at_the_instant_of_an_expiry_is_prolonged() {
 /// Creates a cluster of this size, in which only B has a slot and runs a task that survives outages.
 fn with_survivor(nodes: u64) -> (Bench, TaskId) {
     let mut bench = Bench::new();
-    let raises: Vec<Command> = (2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) }).collect();
-    bench.commit(&raises);
     for node in (2..=nodes).map(NodeId) {
         let (slots, kinds) = (u32::from(node == B), ["echo".to_owned()].into());
-        let build = Some(Build { speaks: Version::V8, release: "1".into() });
         bench.link_up(node);
-        bench.hello_offering(node, Offer::from(WorkerOffer { slots, kinds, build, ..WorkerOffer::default() }), &[]);
+        bench.hello_offering(node, Offer::from(WorkerOffer { slots, kinds, ..WorkerOffer::default() }), &[]);
         bench.settle();
     }
     let mut task = TaskDefinition::from(TaskSpec { timeout: Duration::from_secs(600), ..echo() });

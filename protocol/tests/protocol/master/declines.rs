@@ -1,19 +1,13 @@
 //! Tests of the placement of tasks that workers have declined (D54).
 
 use protocol::state::{Suspension, WorkerOffer};
-use protocol::version::Build;
 
 use super::*;
 
 fn bench_with(workers: &[(NodeId, u32)]) -> Bench {
-    bench_of_version(Version::V10, workers)
-}
-
-fn bench_of_version(version: Version, workers: &[(NodeId, u32)]) -> Bench {
-    let mut bench = Bench::with_version(version);
+    let mut bench = Bench::new();
     for &(node, slots) in workers {
-        let build = Some(Build { speaks: version, release: "1".into() });
-        bench.hello_offering(node, WorkerOffer { build, slots, ..offer().into() }.into(), &[]);
+        bench.hello_offering(node, WorkerOffer { slots, ..offer().into() }.into(), &[]);
     }
     bench.settle();
     bench
@@ -89,7 +83,7 @@ fn a_task_that_is_passed_on_prefers_another_worker_but_does_not_wait_for_it() {
 
 #[test]
 fn a_paused_task_tries_all_workers_in_turn() {
-    let mut bench = bench_of_version(Version::V11, &[(B, 1), (C, 1)]);
+    let mut bench = bench_with(&[(B, 1), (C, 1)]);
     let task = bench.start(echo());
     let workers = [1, 2, 4, 8].map(|seconds| {
         let pause = Suspension::pause("", "the input does not fit");
@@ -104,7 +98,7 @@ fn a_paused_task_tries_all_workers_in_turn() {
 fn a_paused_task_returns_to_the_worker_at_which_it_has_failed() {
     // Each worker has the matching code once, so that the order of equally good workers cannot decide the test.
     for updated in [B, C] {
-        let mut bench = bench_of_version(Version::V11, &[(B, 1), (C, 1)]);
+        let mut bench = bench_with(&[(B, 1), (C, 1)]);
         let task = bench.start(TaskSpec { backoff: Duration::ZERO, ..echo() });
         for _ in 0..3 {
             if bench.grant(task).0 != updated {
@@ -117,7 +111,7 @@ fn a_paused_task_returns_to_the_worker_at_which_it_has_failed() {
 
 #[test]
 fn a_retry_avoids_both_the_worker_of_its_failure_and_the_worker_of_an_earlier_pause() {
-    let mut bench = bench_of_version(Version::V11, &[(OWN, 1), (B, 1), (C, 1)]);
+    let mut bench = bench_with(&[(OWN, 1), (B, 1), (C, 1)]);
     let task = bench.start(TaskSpec { backoff: Duration::ZERO, ..echo() });
     let pausing = bench.pause_until_granted(task, &[OWN, B, C]);
     let failing = bench.end_with(task, failed());
@@ -136,10 +130,4 @@ fn declines_put_no_blame_on_a_worker() {
     }
     let tasks = [(); 9].map(|()| bench.start(once()));
     assert!(tasks.into_iter().all(|task| bench.is_granted(task)));
-}
-
-#[test]
-fn an_earlier_cluster_version_takes_a_decline_for_a_failure() {
-    let failed = Outcome::Failed { message: "no folder".into(), retry: true, output: Bytes::new() };
-    assert_eq!(declined(false).for_version(Version::V9), failed);
 }

@@ -5,7 +5,6 @@ use protocol::state::{
     Failing, GpuOffer, GpuSet, Limit, LimitOperation, LiveTask, PolicyChoices, Query, TaskDefinition, TaskLimits,
     TaskPlan, WorkerOffer,
 };
-use protocol::version::{Build, Version};
 
 use super::*;
 
@@ -81,8 +80,7 @@ impl Bench {
 
     /// Lets B and C offer four slots each.
     fn greet_both(&mut self) {
-        let build = Some(Build { speaks: Version::V9.max(self.state.version()), release: "1".into() });
-        let offer = Offer::from(WorkerOffer { slots: 4, build, ..offer().into() });
+        let offer = Offer::from(WorkerOffer { slots: 4, ..offer().into() });
         for node in [B, C] {
             self.hello_offering(node, offer.clone(), &[]);
         }
@@ -143,9 +141,7 @@ fn last_tries_wait_five_minutes_for_a_worker_with_other_work_or_a_waiting_parent
             spec
         };
         let mut bench = Bench::new();
-        bench.commit(&Vec::from_iter((2..=Version::V9.0).map(|next| Command::Raise { version: Version(next) })));
-        let build = Some(Build { speaks: Version::V9, release: "1".into() });
-        let offer = WorkerOffer { slots: 1, build, ..offer().into() };
+        let offer = WorkerOffer { slots: 1, ..offer().into() };
         let held_by_parents = [("memory", memory)].into_iter().collect();
         bench.hello_offering(C, WorkerOffer { held_by_parents, ..offer.clone() }.into(), &[]);
         bench.submit(spec(tenant));
@@ -222,7 +218,7 @@ fn run_tasks_of(submitter: Option<&str>, bench: &mut Bench, count: usize, spec: 
 
 #[test]
 fn the_failures_of_one_submitter_bar_no_node_for_another_even_under_a_new_master() {
-    let (mut bench, last_try) = (Bench::with_version(Version::V10), TaskSpec { retries: 0, ..echo() });
+    let (mut bench, last_try) = (Bench::new(), TaskSpec { retries: 0, ..echo() });
     bench.greet_both();
     assert_eq!(run_tasks_of(Some("ada"), &mut bench, 3, &eager(), B), 3);
     bench.live(&[B, C], LAN.renewal);
@@ -246,7 +242,7 @@ fn the_failures_of_one_submitter_bar_no_node_for_another_even_under_a_new_master
 
 #[test]
 fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
-    let mut bench = Bench::with_version(Version::V9);
+    let mut bench = Bench::new();
     bench.greet_both();
     assert_eq!(run_tasks(&mut bench, 3, &eager(), B), 3, "on a tie B comes first");
     bench.live(&[B, C], LAN.renewal);
@@ -289,28 +285,25 @@ fn the_failures_of_one_tenant_bar_no_other() {
 
 #[test]
 fn a_new_master_does_not_blame_other_work_for_the_failures_of_a_tenant() {
-    for version in [Version::V8, Version::V9] {
-        let (mut bench, mut broken) = (Bench::with_version(version), eager());
-        bench.greet_both();
-        broken.set_tenant("other");
-        run_tasks(&mut bench, 3, &broken, B);
-        bench.live(&[B, C], LAN.renewal);
-        assert!(bench.failing(B).is_some());
-        bench.begin(2);
-        bench.greet_both();
-        bench.submit_all(vec![TaskSpec { retries: 0, ..echo() }; 8]);
-        bench.settle();
-        assert_eq!(bench.tasks_on(B).len(), 4, "{version}");
-    }
+    let (mut bench, mut broken) = (Bench::new(), eager());
+    bench.greet_both();
+    broken.set_tenant("other");
+    run_tasks(&mut bench, 3, &broken, B);
+    bench.live(&[B, C], LAN.renewal);
+    assert!(bench.failing(B).is_some());
+    bench.begin(2);
+    bench.greet_both();
+    bench.submit_all(vec![TaskSpec { retries: 0, ..echo() }; 8]);
+    bench.settle();
+    assert_eq!(bench.tasks_on(B).len(), 4);
 }
 
 /// Lets B offer the GPUs 4 to 7, and submits tasks that each have three tries and need one GPU.
 fn on_four_gpus(tasks: usize) -> (Bench, Offer) {
-    let mut bench = Bench::with_version(Version::V9);
+    let mut bench = Bench::new();
     let offer = Offer::from(WorkerOffer {
         label: "n2".into(),
         slots: 8,
-        build: Some(Build { speaks: Version::V9, release: "1".into() }),
         resources: [("gpus", 4)].into_iter().collect(),
         gpus: GpuOffer::new(&["4", "5", "6", "7"].map(String::from), GpuSet::NONE),
         ..offer().into()
@@ -369,7 +362,7 @@ fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
 
 #[test]
 fn a_worker_whose_default_is_no_retries_gets_no_probes() {
-    let mut bench = Bench::with_version(Version::V8);
+    let mut bench = Bench::new();
     bench.greet_both();
     let defaults =
         [(echo().kind, state::with_fields!(PolicyChoices { retries: Some(0), ..PolicyChoices::new() }))].into();

@@ -47,12 +47,11 @@ fn a_pause_grows_only_until_it_covers_the_time_between_two_faults() {
 #[test]
 fn an_external_worker_is_recognised_by_its_process() {
     for (is_same_process, pause) in [(true, Some(6)), (false, None)] {
-        let mut bench = Bench::with_version(Version::V4);
+        let mut bench = Bench::new();
         for stay in 0..3 {
             let (pid, ttl) = (if is_same_process { 7 } else { stay }, LAN.session);
             let program = Program { host: "laptop".into(), pid: Some(pid), ttl, can_move: true };
-            let build = Some(protocol::version::Build { speaks: Version::V4, release: "1".into() });
-            let offer = protocol::state::WorkerOffer { build, ..protocol::state::WorkerOffer::from(offer()) };
+            let offer = protocol::state::WorkerOffer::from(offer());
             bench.wait(LAN.session * 3);
             bench.settle();
             let message = FromOutside {

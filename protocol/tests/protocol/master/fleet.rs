@@ -3,7 +3,6 @@
 use protocol::master::inspection::node_ttl;
 use protocol::state::bounds::{MAX_NODES, MAX_TTL};
 use protocol::state::{ImageRestorer, NodeSession, NodeView, Query, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
-use protocol::version::{Build, Version};
 use protocol::wire;
 
 use super::*;
@@ -11,8 +10,6 @@ use super::*;
 #[test]
 fn all_nodes_with_twenty_kinds_are_listed_and_outlast_a_snapshot_and_a_slow_failover() {
     let mut bench = Bench::new();
-    let raises: Vec<Command> = (2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) }).collect();
-    bench.commit(&raises);
     let nodes: Vec<NodeId> = (1..=MAX_NODES as u64).map(NodeId).collect();
     nodes.iter().for_each(|&node| bench.link_up(node));
     greet_slowly(&mut bench, &nodes);
@@ -68,7 +65,6 @@ fn a_stretched_session_is_not_longer_than_the_state_allows() {
 fn d27_a_lost_task_waits_under_a_new_master_and_after_its_permits() {
     for (one_per, has_failover) in [(None, true), (Some("k".to_owned()), false)] {
         let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
-        bench.commit(&[2, 3, 4].map(|next| Command::Raise { version: Version(next) }));
         (4..=20).for_each(|node| bench.link_up(NodeId(node)));
         let plan = TaskPlan { limits: TaskLimits { one_per, ..TaskLimits::default() }, ..TaskPlan::default() };
         let answer = bench.operate(Operation::SubmitPlanned { tasks: vec![echo()], plans: [(0, plan)].into() });
@@ -95,8 +91,7 @@ fn d27_a_lost_task_waits_under_a_new_master_and_after_its_permits() {
 /// Lets 512 nodes say hello in each second, and checks that all are welcomed.
 fn greet_slowly(bench: &mut Bench, nodes: &[NodeId]) {
     let kinds = (0..20).map(|number| format!("billing/reports.monthly-{number}")).collect();
-    let build = Some(Build { speaks: Version::V8, release: "1".into() });
-    let offer = Offer::from(WorkerOffer { slots: 4, kinds, build, ..WorkerOffer::default() });
+    let offer = Offer::from(WorkerOffer { slots: 4, kinds, ..WorkerOffer::default() });
     for some in nodes.chunks(512) {
         bench.wait(Duration::from_secs(1));
         some.iter().for_each(|&node| bench.hello_offering(node, offer.clone(), &[]));

@@ -2,7 +2,6 @@
 
 use protocol::access::EXEC;
 use protocol::state::{Resources, TaskDefinition, WorkerOffer};
-use protocol::version::{Build, Version};
 
 use super::*;
 
@@ -43,12 +42,11 @@ fn other_hooks_get_the_next_free_slot_but_not_eight_times_in_a_row() {
 
 /// Returns a master and some hooks. Their only worker has one slot and three CPUs. Two urgent tasks ask for one each.
 fn behind_urgent_work(kind: &str, cpus: u64, count: u64) -> (Bench, Vec<TaskId>) {
-    let mut bench = Bench::with_version(Version::V9);
+    let mut bench = Bench::new();
     for (node, kinds) in [(B, &["echo", EXEC][..]), (C, &["broken"])] {
-        let build = Some(Build { speaks: Version::V9, release: "1".into() });
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
         let resources = Resources::from_iter([("cpus", 3)]);
-        bench.hello_offering(node, WorkerOffer { build, kinds, resources, ..offer().into() }.into(), &[]);
+        bench.hello_offering(node, WorkerOffer { kinds, resources, ..offer().into() }.into(), &[]);
     }
     assert_eq!([1; 2].map(|priority| bench.ask(("cpus", 1), priority)), [RUNNING, QUEUED]);
     let [mut broken, mut hook] = ["broken", kind].map(|kind| TaskDefinition::from(TaskSpec::new(kind, "")));

@@ -1,7 +1,6 @@
 //! Tests of jobs whose settings change.
 
 use protocol::state::{JobAction, JobRef, JobSetting, JobTask, WorkerOffer};
-use protocol::version::Build;
 
 use super::*;
 
@@ -27,9 +26,9 @@ fn a_retry_has_the_priority_that_its_job_has_got_during_or_after_the_attempt() {
 }
 
 fn with_two_slots() -> Bench {
-    let mut bench = Bench::with_version(Version::V9);
+    let mut bench = Bench::new();
     for node in [B, C] {
-        let offer = WorkerOffer { build: Some(Build { speaks: Version::V9, release: "1".into() }), ..offer().into() };
+        let offer = WorkerOffer::from(offer());
         bench.hello_offering(node, offer.into(), &[]);
     }
     bench.settle();

@@ -34,7 +34,7 @@ use protocol::state::{
     Put, Refused, ReleaseCause, State, TaskSpec, TaskState, Ticket,
 };
 use protocol::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Seq, SessionId, TaskId};
-use protocol::version::Version;
+use protocol::version::{Build, Version};
 use protocol::worker::{HeldGrant, LAST_WORDS, ToMaster};
 
 const OWN: NodeId = NodeId(1);
@@ -61,6 +61,9 @@ impl Bench {
     fn new() -> Self {
         let mut state = State::default();
         let now = Nanos(60_000_000_000);
+        for version in (2..=Version::NEWEST.0).map(Version) {
+            state.apply(time(now), &Command::Raise { version }, &mut Vec::new());
+        }
         let register = Command::Register { ttl: Duration::from_secs(3000) };
         let Answer::Registered(session) = state.apply(time(now), &register, &mut Vec::new()) else {
             panic!("no session")
@@ -77,13 +80,6 @@ impl Bench {
         bench.link_up(B);
         bench.link_up(C);
         bench.begin(1);
-        bench
-    }
-
-    /// Creates a master whose cluster has this version.
-    fn with_version(version: Version) -> Self {
-        let mut bench = Self::new();
-        bench.commit(&Vec::from_iter((2..=version.0).map(|next| Command::Raise { version: Version(next) })));
         bench
     }
 
@@ -134,7 +130,8 @@ impl Bench {
         self.hello_offering(from, Offer { slots, ..offer() }, held);
     }
 
-    fn hello_offering(&mut self, from: NodeId, offer: Offer, held: &[HeldGrant]) {
+    fn hello_offering(&mut self, from: NodeId, mut offer: Offer, held: &[HeldGrant]) {
+        offer.labels.entry(Build::LABEL.into()).or_insert_with(|| build(Version::NEWEST));
         let (epoch, sent) = (self.epoch, self.now);
         self.hear(from, ToMaster::Hello { epoch, offer: offer.into(), held: held.to_vec(), sent });
     }
@@ -278,7 +275,13 @@ fn time(now: Nanos) -> ClusterTime {
 }
 
 fn offer() -> Offer {
-    Offer { slots: 1, kinds: ["echo".to_owned()].into(), ..Offer::default() }
+    let labels = [(Build::LABEL.into(), build(Version::NEWEST))].into();
+    Offer { slots: 1, kinds: ["echo".to_owned()].into(), labels, ..Offer::default() }
+}
+
+/// Returns the label of a build that speaks this version.
+fn build(speaks: Version) -> String {
+    Build { speaks, release: "1".into() }.to_label()
 }
 
 fn echo() -> TaskSpec {

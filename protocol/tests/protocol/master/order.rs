@@ -1,7 +1,6 @@
 //! Tests of shares and backfilling.
 
 use protocol::state::{TaskDefinition, WorkerOffer};
-use protocol::version::{Build, Version};
 use protocol::waits::Unfit;
 
 use super::resources::{asking, with_offers};
@@ -25,7 +24,7 @@ fn a_short_job_waits_for_few_long_lines_of_any_size() {
 #[test]
 fn a_submitter_gets_its_share_however_many_tenants_another_one_has() {
     for tenants in [1, 7, 200] {
-        let mut bench = Bench::with_version(Version::V10);
+        let mut bench = Bench::new();
         let of = |submitter: &str, tenant: usize| {
             let mut task = TaskDefinition::from(echo());
             (task.options.submitter, task.options.tenant) = (Some(submitter.into()), Some(tenant.to_string()));
@@ -33,8 +32,7 @@ fn a_submitter_gets_its_share_however_many_tenants_another_one_has() {
         };
         let many = bench.add((0..200).map(|number| of("ada", number % tenants)).collect());
         let few = bench.add(vec![of("bob", 0); 8]);
-        let build = Some(Build { speaks: Version::V10, release: "1".into() });
-        bench.hello_offering(B, WorkerOffer { slots: 8, build, ..offer().into() }.into(), &[]);
+        bench.hello_offering(B, WorkerOffer { slots: 8, ..offer().into() }.into(), &[]);
         bench.settle();
         let granted = |tasks: &[TaskId]| tasks.iter().filter(|&&task| bench.is_granted(task)).count();
         assert_eq!((granted(&many), granted(&few)), (4, 4), "{tenants} tenants");

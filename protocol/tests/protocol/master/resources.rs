@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use protocol::state::{
     Depth, JobAction, JobRef, JobSetting, JobTask, KeeperRoom, NewJob, Parent, Resources, TaskDefinition, WorkerOffer,
 };
-use protocol::version::{Build, Version};
 
 use super::*;
 
@@ -256,15 +255,13 @@ fn nearly_full() -> Bench {
 
 pub(super) fn with_offers(of_b: &[(&str, u64)], of_c: &[(&str, u64)]) -> Bench {
     let mut bench = Bench::new();
-    bench.commit(&Vec::from_iter((2..=Version::V8.0).map(|next| Command::Raise { version: Version(next) })));
     bench.hello_with(B, of_b);
     bench.hello_with(C, of_c);
     bench
 }
 
 fn offering(offered: &[(&str, u64)]) -> WorkerOffer {
-    let build = Some(Build { speaks: Version::V8, release: "1".into() });
-    WorkerOffer { slots: 8, build, resources: offered.iter().copied().collect(), ..offer().into() }
+    WorkerOffer { slots: 8, resources: offered.iter().copied().collect(), ..offer().into() }
 }
 
 pub(super) fn asking(asked: (&str, u64), priority: i32) -> TaskDefinition {

@@ -208,3 +208,12 @@ fn a_new_master_works_while_it_reads_the_tasks_that_had_an_attempt_before() {
     let granted = tasks.iter().filter(|task| bench.is_granted(**task)).count();
     assert_eq!(granted, count - 1, "all but the cancelled one");
 }
+
+#[test]
+fn v3_a_node_below_the_floor_is_told_to_upgrade_although_it_has_a_session() {
+    let mut bench = Bench::with_workers(&[(B, 1)]);
+    let labels = [(Build::LABEL.into(), build(Version::default()))].into();
+    bench.hello_offering(B, Offer { labels, ..offer() }, &[]);
+    let why = Refused::Invalid("this node's release 1 is too old for the cluster: upgrade it".into());
+    assert_eq!(bench.said(), [(B, ToWorker::Refused { epoch: bench.epoch, why })]);
+}

@@ -1,7 +1,6 @@
 //! Tests of attempts that are suspended at a step.
 
-use protocol::state::{Remedy, StepAction, Suspension, TaskStage, When, WorkerOffer};
-use protocol::version::{Build, Version};
+use protocol::state::{Remedy, StepAction, Suspension, When, WorkerOffer};
 
 use super::*;
 
@@ -15,13 +14,10 @@ fn suspended() -> Outcome {
     Outcome::Suspended(Suspension::Wait("go".into()))
 }
 
-/// Returns a cluster of this version, with one slot.
-fn bench_of(version: Version) -> Bench {
+/// Returns a cluster with one slot.
+fn with_one_slot() -> Bench {
     let mut bench = Bench::new();
-    let raises: Vec<Command> = (2..=version.0).map(|next| Command::Raise { version: Version(next) }).collect();
-    bench.commit(&raises);
-    let build = Some(Build { speaks: version, release: "1".into() });
-    let offer = WorkerOffer { slots: 1, kinds: [echo().kind].into(), build, ..WorkerOffer::default() };
+    let offer = WorkerOffer { slots: 1, kinds: [echo().kind].into(), ..WorkerOffer::default() };
     bench.hello_offering(B, Offer::from(offer), &[]);
     bench.settle();
     bench
@@ -29,7 +25,7 @@ fn bench_of(version: Version) -> Bench {
 
 #[test]
 fn a_paused_task_is_placed_at_once_after_a_remedy() {
-    let mut bench = bench_of(Version::V9);
+    let mut bench = with_one_slot();
     let task = bench.submit(echo());
     bench.settle();
     report(&mut bench, task, Outcome::Suspended(Suspension::hold("", "why")));
@@ -42,7 +38,7 @@ fn a_paused_task_is_placed_at_once_after_a_remedy() {
 
 #[test]
 fn a_sleeper_leaves_its_slot_and_is_placed_when_it_wakes() {
-    let mut bench = bench_of(Version::V8);
+    let mut bench = with_one_slot();
     let [sleeper, other] = [(); 2].map(|()| bench.submit(echo()));
     bench.settle();
 
@@ -56,13 +52,4 @@ fn a_sleeper_leaves_its_slot_and_is_placed_when_it_wakes() {
     bench.operate(step(StepAction::Signal("yes".into())));
     bench.settle();
     assert_eq!(bench.grant(sleeper).1.attempt.number, 2);
-}
-
-#[test]
-fn no_suspension_enters_the_log_of_an_older_cluster() {
-    let mut bench = Bench::with_workers(&[(B, 1)]);
-    let task = bench.submit(echo());
-    bench.settle();
-    report(&mut bench, task, suspended());
-    assert_eq!(bench.state.task_stage(task), Some(TaskStage::Failed));
 }

@@ -26,6 +26,8 @@ pub(super) struct Fleet {
     /// Nodes whose messages are lost, although their links seem to be up.
     pub(super) unheard: BTreeSet<u64>,
     wires: VecDeque<(u64, u64, Body)>,
+    /// The number of messages that are still delivered. All later ones are lost.
+    pub(super) messages_left: u64,
     pub(super) responses: Vec<Response>,
     /// The fatal errors of the nodes that have stopped.
     pub(super) stopped: BTreeMap<u64, String>,
@@ -36,9 +38,8 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Starts three voters with builds that speak version 2, but opens no sessions for them. So the cluster stays at
-    /// version 1. Returns their numbers too, with the leader first.
-    pub(super) fn new() -> (Self, [u64; 3]) {
+    /// Returns the disks of three voters that have accepted a genesis. No node runs.
+    pub(super) fn founded() -> Self {
         let mut fleet = Self {
             now: Nanos(1),
             nodes: BTreeMap::new(),
@@ -46,6 +47,7 @@ impl Fleet {
             builds: BTreeMap::new(),
             unheard: BTreeSet::new(),
             wires: VecDeque::new(),
+            messages_left: u64::MAX,
             responses: Vec::new(),
             stopped: BTreeMap::new(),
             stored: BTreeMap::new(),
@@ -58,9 +60,18 @@ impl Fleet {
             let genesis = Genesis { cluster: ClusterId(7), ballot: Ballot::default(), voters, target: 3 };
             disk.apply(&Persist { genesis: Some(genesis), ..Persist::default() });
             fleet.disks.insert(node, disk);
-            fleet.start(node, 2);
         }
-        fleet.pass(5_000);
+        fleet
+    }
+
+    /// Starts three voters with the newest build in a cluster at the floor, but opens no sessions for them. So the
+    /// cluster stays there. Returns their numbers too, with the leader first.
+    pub(super) fn new() -> (Self, [u64; 3]) {
+        let mut fleet = Self::founded();
+        for speaks in [Version::FLOOR, Version::NEWEST] {
+            (1..=3).for_each(|node| fleet.start(node, speaks));
+            fleet.pass(5_000);
+        }
         let Ok(Answer::Registered(client)) = fleet.ask(RequestBody::Register { ttl: HOUR }) else {
             panic!("no session")
         };
@@ -78,7 +89,7 @@ impl Fleet {
     }
 
     /// Starts a process of this node with another build, on the data of its last process.
-    pub(super) fn start(&mut self, node: u64, speaks: u16) {
+    pub(super) fn start(&mut self, node: u64, speaks: Version) {
         self.stop(node);
         let disk = self.disks.entry(node).or_insert_with(|| Durable::fresh(NodeId(node), Incarnation(0)));
         disk.incarnation = Incarnation(disk.incarnation.0 + 1);
@@ -93,11 +104,11 @@ impl Fleet {
             replace_after: REPLACE_AFTER,
             is_ephemeral: false,
             compaction: Compaction { entries: 20, bytes: 1 << 30, trailing: 0 },
-            speaks: Version(speaks),
+            speaks,
         };
         let replica = Replica::new(config, disk.clone(), self.now);
         self.nodes.insert(node, replica);
-        self.builds.insert(node, Version(speaks));
+        self.builds.insert(node, speaks);
         self.link(node);
     }
 
@@ -138,15 +149,12 @@ impl Fleet {
         self.nodes.keys().copied().filter(is_reached).collect()
     }
 
-    /// Lets the master open a session for the present process of a node. It announces its build as release 0.1.0 or
-    /// this one does.
+    /// Lets the master open a session for the present process of a node.
     pub(super) fn open(&mut self, node: u64) {
         let (leader, speaks) = (self.leader(), self.builds[&node]);
         let mut offer = Offer { label: format!("n{node}"), slots: 1, ..Offer::default() };
-        if speaks > Version::FIRST {
-            let build = Build { speaks, release: "test".into() };
-            offer.labels.insert(Build::LABEL.into(), build.to_label());
-        }
+        let build = Build { speaks, release: "test".into() };
+        offer.labels.insert(Build::LABEL.into(), build.to_label());
         let (node, incarnation) = (NodeId(node), self.disks[&node].incarnation);
         let open = MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl: HOUR };
         let epoch = self.nodes[&leader].consensus().epoch();
@@ -166,6 +174,8 @@ impl Fleet {
     pub(super) fn step(&mut self, node: u64, input: Input) {
         self.handle(node, input);
         while let Some((from, to, body)) = self.wires.pop_front() {
+            let Some(left) = self.messages_left.checked_sub(1) else { continue };
+            self.messages_left = left;
             let from_id = NodeId(from);
             match body {
                 Body::Response(response) if to == CLIENT.0 => self.responses.push(response),
@@ -220,10 +230,14 @@ impl Fleet {
 
     /// Sends a request to the leader and returns its response.
     pub(super) fn ask(&mut self, body: RequestBody) -> Result<Answer, Denied> {
+        self.ask_at(self.leader(), body)
+    }
+
+    /// Sends a request to this node and returns its response.
+    pub(super) fn ask_at(&mut self, node: u64, body: RequestBody) -> Result<Answer, Denied> {
         self.asked += 1;
         let origin = Origin { node: CLIENT, number: self.asked, turn: 1 };
-        let leader = self.leader();
-        self.step(leader, Input::Request { from: CLIENT, request: Request { origin, forwarded: false, body } });
+        self.step(node, Input::Request { from: CLIENT, request: Request { origin, forwarded: false, body } });
         self.responses.pop().expect("it is answered at once").result
     }
 

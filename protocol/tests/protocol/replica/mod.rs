@@ -1,6 +1,7 @@
 //! Tests of the requests that a replica keeps for clients and other nodes, and for how long.
 
 mod fleet;
+mod floor;
 mod heavy_entries;
 mod images;
 mod recovery;
@@ -25,7 +26,7 @@ use protocol::state::{
     TaskSpec, TaskState, TokenHash, Transaction, Watch, WorkerKey, WorkerView,
 };
 use protocol::types::{Attempt, ClusterId, Incarnation, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
-use protocol::version::Version;
+use protocol::version::{Build, Version};
 use protocol::waits::TaskWait;
 use protocol::{master, wire};
 
@@ -44,6 +45,12 @@ fn default_config(node: NodeId) -> Config {
         speaks: Version::NEWEST,
         compaction: Compaction::default(),
     }
+}
+
+/// Returns the offer of a node with this build and no slots.
+fn newest_offer() -> protocol::state::Offer {
+    let build = Build { speaks: Version::NEWEST, release: "test".into() };
+    protocol::state::Offer { labels: [(Build::LABEL.into(), build.to_label())].into(), ..Default::default() }
 }
 
 /// Handles an input and all inputs that follow from it, and returns the responses to clients. The disk syncs each batch
@@ -117,7 +124,7 @@ impl Alone {
     /// Opens the session of a node with this number of slots, or changes the number. Returns the responses to clients.
     fn open_node(&mut self, node: NodeId, slots: u32) -> Vec<Response> {
         let (epoch, ttl) = (self.replica.consensus().epoch(), Duration::from_secs(600));
-        let offer = protocol::state::Offer { slots, ..Default::default() };
+        let offer = protocol::state::Offer { slots, ..newest_offer() };
         let open = MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer: offer.into(), ttl };
         self.step(Input::Propose { epoch, commands: vec![Command::Master(open)] })
     }
@@ -262,8 +269,7 @@ fn a_worker_with_a_join_token_sends_requests_only_under_its_own_session() {
         first_incomplete: Seq(1),
         operation,
     });
-    let raising = [2, 3].map(|version| Command::Raise { version: Version(version) });
-    alone.step(Input::Propose { epoch, commands: raising.into_iter().chain(joining).collect() });
+    alone.step(Input::Propose { epoch, commands: joining.into_iter().collect() });
     assert!(alone.replica.state().is_worker(NodeId(9)));
 
     let write = |session| {
@@ -687,9 +693,6 @@ fn events_follow_from_the_log_and_a_client_can_wait_for_the_next_one() {
 #[test]
 fn events_that_a_client_may_not_see_do_not_prolong_its_wait() {
     let mut alone = Alone::new();
-    let epoch = alone.replica.consensus().epoch();
-    let commands = [2, 3].map(|version| Command::Raise { version: Version(version) }).into();
-    alone.step(Input::Propose { epoch, commands });
     let client = alone.open_session();
     let query = EventsAfter { after: EventId::default(), prefix: "videos/".into(), waits: true };
     let ask = |query| RequestBody::Read { query: Query::Events(query), consistency: Consistency::Stale };

@@ -10,7 +10,7 @@ use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage, Part};
 use protocol::message::Body;
 use protocol::profile::Profile;
 use protocol::replica::{Compaction, Config, Input, Replica, inspection};
-use protocol::state::{Answer, Command, MasterCommand, Offer, Operation, Query, Roster, RosterChange};
+use protocol::state::{Answer, Command, MasterCommand, Operation, Query, Roster, RosterChange};
 use protocol::types::{ClusterId, Epoch, Incarnation, Nanos, NodeId, Seq, SessionId};
 use protocol::version::Version;
 use protocol::{founding, master};
@@ -148,7 +148,7 @@ impl Town {
         }
         let (epoch, incarnation, ttl) = (replica.consensus().epoch(), Incarnation(1), Duration::from_secs(3600));
         let lacks = |node: &NodeId| !self.unannounced.contains(&node.0) && replica.state().session_run(*node).is_none();
-        let open = |node| MasterCommand::OpenNode { node, incarnation, offer: Offer::default().into(), ttl };
+        let open = |node| MasterCommand::OpenNode { node, incarnation, offer: super::newest_offer().into(), ttl };
         let commands: Vec<_> =
             self.living().into_iter().map(NodeId).filter(lacks).map(open).map(Command::Master).collect();
         if !commands.is_empty() {

@@ -159,10 +159,8 @@ fn a_grant_from_an_older_version_is_not_held_after_a_restoration() {
     ];
     for take in takes {
         let mut world = World::at(Version::V10);
-        assert_eq!(world.state.successor_version(), Version::V10, "without a grant, older nodes can join");
         let fence = take(&mut world);
         assert!(is_held(&mut world, fence));
-        assert_eq!(world.state.successor_version(), Version::V11);
 
         world.state.succeed(NodeId(1), |last| last + LEAP);
         world.replace_client();

@@ -116,16 +116,14 @@ fn a_skipped_date_of_the_lost_cluster_is_told_apart() {
 }
 
 #[test]
-fn only_a_doubt_raises_the_version_of_old_data() {
+fn the_successor_of_old_data_has_the_newest_version_and_holds_its_doubts() {
     for version in 1..Version::V8.0 {
         let mut world = World::at(Version(version));
         world.submit(task());
-        world.succeed();
-        assert_eq!(world.state.version(), Version(version));
         let task =
             if version < Version::V3.0 { world.submit(once("a")) } else { world.submit_with(once("a"), keyed()) };
         world.succeed();
-        assert_eq!((world.state.version(), world.held()), (Version::V8, vec![task]));
+        assert_eq!((world.state.version(), world.held()), (Version::NEWEST, vec![task]));
     }
 }
 

@@ -1,7 +1,6 @@
 //! Requests about jobs.
 
 use protocol::state::*;
-use protocol::version::Version;
 
 use super::Generator;
 use crate::released_logs::draws;
@@ -32,7 +31,7 @@ impl Generator<'_> {
                 JobAction::Retry(Box::new(retry))
             }
             17 => JobAction::Configure(draws::job_settings(dice)),
-            18 if self.version >= Version::V10 && dice.happens(500) => JobAction::CancelBecause("r".into()),
+            18 if dice.happens(500) => JobAction::CancelBecause("r".into()),
             18 => JobAction::Cancel,
             19 => JobAction::Remove,
             _ => return None,
@@ -45,7 +44,7 @@ impl Generator<'_> {
         let mut new = NewJob::new();
         (new.settings, new.tasks) = (draws::job_settings(&mut self.dice), self.dice.happens(300).then_some(4));
         new.submitter = self.submitter();
-        if self.version >= Version::V10 && self.dice.happens(500) {
+        if self.dice.happens(500) {
             new.after = all_jobs(&self.state).into_iter().map(|job| job.name).collect();
             new.any_end = !new.after.is_empty() && self.dice.happens(400);
         }

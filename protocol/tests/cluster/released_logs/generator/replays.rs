@@ -2,7 +2,6 @@
 
 use protocol::state::*;
 use protocol::types::TaskId;
-use protocol::version::Version;
 
 use super::Generator;
 use crate::released_logs::draws;
@@ -19,7 +18,7 @@ impl Generator<'_> {
         let choice = self.dice.pick(&[ReplayChoice::Named, ReplayChoice::Listed, ReplayChoice::Found]);
         let mut replay = Replay::new(tasks, draws::KINDS.map(String::from).into(), choice);
         replay.from_step = step;
-        if self.version >= Version::V10 && self.dice.happens(300) {
+        if self.dice.happens(300) {
             replay.kept_steps = Vec::from_iter(self.pick_step(replay.tasks[0]));
         }
         replay.answered = (replay.tasks.len() > 1 && self.dice.happens(200)).into();

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use protocol::state::*;
 use protocol::types::{NodeId, UnixTime};
-use protocol::version::Version;
 
 use super::Generator;
 use crate::released_logs::draws;
@@ -31,7 +30,7 @@ impl Generator<'_> {
             }
             _ => {
                 let mut schedule = Box::new(draws::schedule(&mut self.dice));
-                if self.version >= Version::V10 && self.dice.happens(400) {
+                if self.dice.happens(400) {
                     schedule.app = Some(draws::name(&mut self.dice));
                     schedule.task.options.submitter = self.submitter();
                     schedule.task.options.uploads.extend(self.announce());
@@ -49,7 +48,7 @@ impl Generator<'_> {
         if let Some(resume) = pauses.kinds.into_keys().map(PauseOperation::ResumeKind).chain(workers).next() {
             self.request(Operation::Pause(resume));
         }
-        self.apply(Command::Date(self.date())).or_else(|| self.request(Operation::SetDate(self.date())));
+        self.apply(Command::Date(self.date()));
         let due = self.state.due_dates(self.date(), |_, _, _| None);
         let DueDates { name, expected, dates: ticks, next, .. } = due.first()?.clone();
         let old_form = Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next });

@@ -1,7 +1,6 @@
 //! Uploads, and the tasks that receive them.
 
 use protocol::state::*;
-use protocol::version::Version;
 
 use super::Generator;
 use crate::released_logs::draws;
@@ -15,11 +14,8 @@ impl Generator<'_> {
         if self.dice.happens(800) { self.request(Operation::submit(vec![task])) } else { None }
     }
 
-    /// Announces an upload, and returns its hash. Returns `None` if the cluster is too old for uploads.
+    /// Announces an upload, and returns its hash.
     pub(super) fn announce(&mut self) -> Option<UploadHash> {
-        if self.version < Version::V10 {
-            return None;
-        }
         let hash = self.dice.pick(&draws::UPLOADS);
         let announcement = Announcement::new(draws::name(&mut self.dice), [(hash, UPLOAD_BYTES)].into());
         self.request(Operation::Announce(Box::new(announcement)));

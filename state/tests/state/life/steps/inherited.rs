@@ -57,11 +57,3 @@ fn at_most_once_descendants_are_held_unless_their_root_is_new() {
     world.reload();
     assert_eq!(world.held(), [child, grandchild, of_replay]);
 }
-
-#[test]
-fn the_successor_of_a_cluster_with_steps_has_the_version_that_holds_them() {
-    let mut world = World::with_version(Version::V8);
-    assert_eq!(world.state.successor_version(), Version::V8);
-    world.submit(task());
-    assert_eq!(world.state.successor_version(), Version::V9);
-}
