@@ -104,7 +104,7 @@ pub(crate) async fn run(
             },
             LinkEvent::Older { peer, speaks } => {
                 if speaks < Version::FLOOR {
-                    tracing::warn!(target: "actors::gateway", peer = %peer.node, addr = %peer.addr, "the peer's release is too old");
+                    tracing::warn!(target: "actors::gateway", peer = %peer.node, "the peer's release is too old");
                     unsupported.insert(peer.generation);
                 }
                 if let ProcessKind::Node { older_node, .. } = &kind

@@ -32,7 +32,7 @@ pub use state::access::{Access, ClientRole, EXEC, HIDDEN};
 pub use self::checked_read::CheckedRead;
 pub use self::jobs::{depends_on_job, judge_job};
 pub use self::request::{AccessRequest, NodeRequest};
-pub use crate::state::compat::{ATTACHED, attached_to};
+pub use crate::state::migration::{ATTACHED, attached_to};
 use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, TaskEffect};
 use crate::types::{SessionId, TaskId};
 

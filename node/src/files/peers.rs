@@ -95,7 +95,7 @@ impl Peers {
     /// Reads the facts that decide where files are copied. The drained workers and the zones are read through `client`.
     pub(super) async fn voter_facts(&self, client: Client) -> VoterFacts {
         let (others, details) = tokio::join!(self.read_voters(), read_details(client.timeout(TIMEOUT)));
-        VoterFacts { exchanges_files: true, others, details }
+        VoterFacts { others, details }
     }
 
     /// Sends a request to a node, and records a failure if it does not respond. The box keeps the callers' futures

@@ -15,7 +15,7 @@
 //! description of a task that does not exist yet.
 
 use super::{AccessScope, ClientRole, EXEC, Forbidden, Judge, judge_effects};
-use crate::state::compat::{attached_to, schedule_of};
+use crate::state::migration::{attached_to, schedule_of};
 use crate::state::{
     ActorAction, ActorOperation, Add, ClientEnd, Condition, CounterOperation, HostReport, JobAction, JobRef,
     JobSetting, KeyOperation, Life, Operation, Options, PackedHook, PauseOperation, Put, RightOperation, RosterChange,

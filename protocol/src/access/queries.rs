@@ -9,7 +9,7 @@
 //! prefix.
 
 use super::{AccessScope, ClientRole, Forbidden, Judge};
-use crate::state::compat::schedule_of;
+use crate::state::migration::schedule_of;
 use crate::state::{ActorQuery, HeldQuery, Query, ScheduleRange, TaskPart};
 
 impl Judge<'_> {

@@ -27,8 +27,6 @@
 //!
 //! # Invariants
 //!
-//! * No file is sent or moved until the cluster version supports the exchange of files. Until then, the node may be
-//!   downgraded to the previous release, which must still find its files.
 //! * Each call gets exactly one [`Effect::Reply`], provided that each request gets a response.
 
 mod activities;

@@ -1,4 +1,4 @@
-//! The names and descriptions of files. Nodes send most of these types to each other .
+//! The names and descriptions of files. Nodes send most of these types to each other.
 
 use std::fmt;
 use std::time::Duration;

@@ -14,8 +14,6 @@ use crate::{Nanos, NodeId};
 /// The result of reading the voters. A fact that could not be read is missing, and its last value stays in use.
 #[derive(Clone, Debug, Default)]
 pub struct VoterFacts {
-    /// True if the cluster version has the exchange of files.
-    pub exchanges_files: bool,
     /// The voters other than this node, up or not. They come from the replicated state, because a worker can choose its
     /// own gossip tags.
     pub others: Option<Vec<NodeId>>,
@@ -37,7 +35,6 @@ pub struct VoterDetails {
 pub(super) struct Voters {
     /// The zone of this node.
     zone: Option<String>,
-    exchanges_files: bool,
     others: Option<Vec<NodeId>>,
     details: VoterDetails,
     /// The drained nodes that the running hand-over has read. In a hand-over, this node gives its files away before it
@@ -52,7 +49,6 @@ impl Voters {
     }
 
     pub(super) fn update(&mut self, facts: &VoterFacts, now: Nanos) {
-        self.exchanges_files |= facts.exchanges_files;
         self.others = facts.others.clone().or(self.others.take());
         if let Some(details) = &facts.details {
             self.details = details.clone();
@@ -63,7 +59,7 @@ impl Voters {
     /// Returns true if the caller must read the facts again. Later callers use the old facts while that read is
     /// running.
     pub(super) fn begin_read(&mut self, max_age: Duration, now: Nanos) -> bool {
-        let is_due = !self.exchanges_files || self.others.is_none() || now.since(self.last_read) >= max_age;
+        let is_due = self.others.is_none() || now.since(self.last_read) >= max_age;
         if is_due {
             self.last_read = now;
         }
@@ -77,11 +73,6 @@ impl Voters {
 
     pub(super) fn release_drains(&mut self) {
         self.confirmed_drains.clear();
-    }
-
-    /// Returns true if the cluster version is known to have the exchange of files.
-    pub(super) fn exchanges_files(&self) -> bool {
-        self.exchanges_files
     }
 
     /// Returns the other voters, or `None` before the first successful read.

@@ -55,7 +55,6 @@ use crate::state::{
     ShardAction, ShardOperation, TurnResult,
 };
 use crate::types::{Fence, Revision, SessionId};
-use crate::version::Version;
 
 /// The host. Its driver passes all waiting inputs to [`ActorHost::step`], and then takes all orders. It drops the host
 /// and all its work when the session ends, or when the host [has ended](ActorHost::has_ended).
@@ -66,8 +65,6 @@ pub struct ActorHost {
     session: SessionId,
     /// The version of the application's actor code on this host.
     code_version: u32,
-    /// A lower bound of the cluster version.
-    cluster_version: Version,
     membership: HostMembership,
     /// The grants that the cluster has last reported, from which the changes of the next response are computed.
     seen: Grants,
@@ -148,7 +145,6 @@ impl ActorHost {
             kind,
             session,
             code_version: version,
-            cluster_version: Version::V6,
             membership: HostMembership::Member,
             seen: Grants::default(),
             grants: BTreeMap::new(),
@@ -178,7 +174,6 @@ impl ActorHost {
             HostInput::Left => self.membership = HostMembership::Left,
             HostInput::Draining if self.membership == HostMembership::Left => {}
             HostInput::Draining => self.membership = HostMembership::Draining,
-            HostInput::Version(version) => self.cluster_version = version,
             HostInput::Started(fence) => {
                 self.starting.take_if(|starting| *starting == fence);
                 // A batch that arrived while the singleton was starting has not been announced yet.
@@ -402,8 +397,8 @@ impl ActorHost {
 
     /// Releases the revoked grants whose only work is turns that still run.
     fn release_with_holdovers(&mut self) {
-        // Holdovers exist only for durable actors, and only since cluster version 8.
-        if self.is_singleton() || self.cluster_version < Version::V8 {
+        // Holdovers exist only for durable actors.
+        if self.is_singleton() {
             return;
         }
         for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == GrantStage::Revoked) {

@@ -9,7 +9,6 @@
 
 use crate::state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult};
 use crate::types::{Fence, MessageId, Revision};
-use crate::version::Version;
 
 /// Inputs of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -20,8 +19,6 @@ pub enum HostInput {
     Left,
     /// The cluster has accepted the drain of this member.
     Draining,
-    /// The cluster has this version.
-    Version(Version),
     /// The singleton with this fence has started. No message is taken before that, so a failed start loses none.
     Started(Fence),
     /// The singleton can handle this many messages soon. The host takes no more than that from the mailbox, because

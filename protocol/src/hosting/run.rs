@@ -24,7 +24,6 @@ use crate::state::bounds::{MAX_ACTOR_VALUE, MAX_TURN_BYTES, MAX_TURN_EFFECTS};
 use crate::state::{
     ActorFailure, ActorMessage, ActorRetry, HostWork, MessageBatch, StateChange, TurnEffect, Turns, result_size,
 };
-use crate::version::Version;
 
 /// A batch in progress. The host may finish it after any turn, and gets the other messages again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,8 +34,6 @@ pub struct BatchRun {
     /// The version of the actor's code on this host, which is unrelated to the cluster version.
     version: u32,
     retry: ActorRetry,
-    /// True if the cluster version supports rejections, awaited answers and retry policies.
-    has_version_8: bool,
     /// The report so far: the result of each turn, the effects, and the change of the state.
     turns: Turns,
     /// The size of the results and effects so far, in bytes.
@@ -55,22 +52,11 @@ pub struct Handled {
 }
 
 impl BatchRun {
-    /// Begins to run a batch with code of this version and policy, in a cluster that has at least the version
-    /// `cluster`.
+    /// Begins to run a batch with code of this version and policy.
     #[must_use]
-    pub fn new(batch: MessageBatch, version: u32, retry: ActorRetry, cluster: Version) -> Self {
+    pub fn new(batch: MessageBatch, version: u32, retry: ActorRetry) -> Self {
         let state = batch.state.map(|state| (state.value, state.version));
-        let has_version_8 = cluster >= Version::V8;
-        let retry = if has_version_8 { retry } else { ActorRetry::DEFAULT };
-        Self {
-            messages: batch.messages.into(),
-            state,
-            version,
-            retry,
-            has_version_8,
-            turns: Turns::default(),
-            bytes: 0,
-        }
+        Self { messages: batch.messages.into(), state, version, retry, turns: Turns::default(), bytes: 0 }
     }
 
     /// Returns the message of the next turn, or `None` if the run is complete.
@@ -121,10 +107,6 @@ impl BatchRun {
     /// Returns an outcome in a form that the cluster can record.
     fn storable(&self, outcome: Result<Handled, ActorFailure>) -> Result<Handled, ActorFailure> {
         match outcome {
-            Ok(handled) if !self.has_version_8 && handled.effects.iter().any(TurnEffect::is_wait) => {
-                Err(ActorFailure::Refused("an answer needs cluster version 8: upgrade all nodes first".into()))
-            }
-            Err(ActorFailure::Rejected { text, .. }) if !self.has_version_8 => Err(ActorFailure::Failed(text)),
             Err(ActorFailure::Rejected { reason, .. }) if reason.len() > MAX_ACTOR_VALUE => {
                 Err(too_large(reason.len(), MAX_ACTOR_VALUE, "bytes of a rejection"))
             }

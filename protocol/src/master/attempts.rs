@@ -73,7 +73,7 @@ use crate::message::DATA_WINDOW;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
 use crate::sorting::CollectTree as _;
-use crate::state::compat;
+use crate::state::migration;
 use crate::state::{Assigned, Begun, Delivery, FailureHistory, Host, LiveTask, ReleaseCause};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::LAST_WORDS;
@@ -263,8 +263,8 @@ impl Master {
             timeout: spec.timeout,
             once_key: spec.once_key.clone(),
         };
-        // `compat::dispatched` returns the options of the task, even if an old record has them in its labels.
-        let message = match compat::dispatched(record, &worker.offer) {
+        // `migration::dispatched` returns the options of the task, even if an old record has them in its labels.
+        let message = match migration::dispatched(record, &worker.offer) {
             options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: dispatched_grant },
             options => ToWorker::DispatchWith { epoch: self.epoch, grant: dispatched_grant, options },
         };

@@ -195,8 +195,8 @@ impl Replica {
         if self.mastering.is_some() {
             self.task_times.follow(entry.time, changes, &self.state);
         }
-        // A leader starts its master when it has applied an entry of its own epoch and has reached the floor. The master
-        // begins with a copy of the state, which already includes this entry's changes.
+        // A leader starts its master when it has applied an entry of its own epoch and has reached the floor. The
+        // master begins with a copy of the state, which already includes this entry's changes.
         if entry.id.epoch == self.consensus.epoch() && self.may_begin_mastering() {
             changes.clear();
             self.begin_mastering(effects);

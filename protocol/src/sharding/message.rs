@@ -6,8 +6,6 @@
 //! For example, a sender has a cast and a call for the actor `cart-7`. It sends both in one `Request::DeliverWith`. The
 //! host responds with a `Response::Reply` for the call, and with `Response::Settled` for the batch. If the responses
 //! take long, the sender checks with `Request::Ask` that the host still knows the batch.
-//!
-//! Before cluster version 11, the request is `Deliver`, and `Handled` or `Interrupted` takes the place of `Settled`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +38,7 @@ pub enum ShardFrame {
 /// A request of a sender. Its batches, status requests and messages take their ids from one counter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Messages for one actor, from a sender that cannot read [`Response::Settled`], or before cluster version 11.
+    /// A batch from a sender that has not noticed the rise to the floor yet. Answered with [`Response::Retry`].
     Deliver(Batch),
     /// Asks which of these batches and calls the host is not working on, so that the sender does not keep waiting for
     /// them. Answered with [`Response::Unknown`].
@@ -50,7 +48,7 @@ pub enum Request {
         /// The ids of unsettled batches and unanswered calls.
         open: Vec<u64>,
     },
-    /// Messages for one actor. Since cluster version 11.
+    /// Messages for one actor.
     DeliverWith(Batch, Callers),
 }
 
@@ -99,8 +97,7 @@ pub struct Message {
 pub enum Response {
     /// The actor has handled all messages of this batch.
     Handled(u64),
-    /// The actor may have handled only a part of this batch. Its calls get their own outcomes. This answers only a
-    /// [`Request::Deliver`].
+    /// Never sent. The variant keeps its position in the encoding.
     Interrupted(u64),
     /// This batch has not reached its actor, and may be sent again.
     Retry(u64),
@@ -115,7 +112,7 @@ pub enum Response {
         /// The ids of the batches and calls.
         ids: Vec<u64>,
     },
-    /// The host has finished with a batch. This answers only a [`Request::DeliverWith`].
+    /// The host has finished with a batch.
     Settled {
         /// The id of the batch.
         batch: u64,
@@ -152,7 +149,7 @@ pub enum DeliveryFailure {
     },
     /// The actor has failed with the call, or could not read the message.
     Actor(ActorFailure),
-    /// The actor has not seen the message, because its start has failed for this reason. Since cluster version 11.
+    /// The actor has not seen the message, because its start has failed for this reason.
     NotStarted(String),
 }
 

@@ -25,7 +25,7 @@
 //!   request of the same sender has overtaken (H16).
 //! * A message is handled at most once. It is sent again only if it certainly has not reached its actor (H17).
 //! * A message that a sender has accepted is handled, or the sender reports its failure (H18).
-//! * An instance that follows a failed or killed one has a greater fencing token, from cluster version 11 on. The
+//! * An instance that follows a failed or killed one has a greater fencing token. The
 //!   condition `held` accepts the token of every instance until the grant of its shard ends (H19).
 //! * Shards that move do not wait for each other (H20).
 

@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 use super::message::Endpoint;
 use crate::state::{ShardSet, shard_of};
 use crate::types::{Fence, SessionId};
-use crate::version::Version;
 
 /// The holders of the shards of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,9 +23,6 @@ pub struct ShardPlacement {
     holders: Vec<Option<ShardOwner>>,
     /// All hosts that have a shard, including those that are giving it up.
     pub(super) hosts: BTreeSet<Endpoint>,
-    /// True if the cluster version lets a host accept a part of a batch of messages and return the rest. For that, all
-    /// hosts and relays must be able to read [`Request::DeliverWith`](super::Request::DeliverWith).
-    pub(super) settles_batches: bool,
 }
 
 /// The holder of a shard.
@@ -39,15 +35,11 @@ pub(super) struct ShardOwner {
 }
 
 impl ShardPlacement {
-    /// The first cluster version in which hosts can return a part of a batch.
-    pub const NEWEST_FRAMES_SINCE: Version = Version::V11;
-
-    /// Builds the table from the replicated set of shards, in a cluster that has at least this version. `host_of`
-    /// returns the address of the set's member with a given session, if it has one.
+    /// Builds the table from the replicated set of shards. `host_of` returns the address of the set's member with a
+    /// given session, if it has one.
     #[must_use]
-    pub fn of(set: &ShardSet, version: Version, host_of: impl Fn(SessionId) -> Option<Endpoint>) -> Self {
-        let (holders, settles_batches) = (vec![None; set.count as usize], version >= Self::NEWEST_FRAMES_SINCE);
-        let mut placement = Self { holders, hosts: BTreeSet::new(), settles_batches };
+    pub fn of(set: &ShardSet, host_of: impl Fn(SessionId) -> Option<Endpoint>) -> Self {
+        let mut placement = Self { holders: vec![None; set.count as usize], hosts: BTreeSet::new() };
         for (member, grant) in set.grants() {
             let Some(host) = host_of(member.session) else { continue };
             placement.hosts.insert(host);
@@ -59,9 +51,9 @@ impl ShardPlacement {
     }
 
     /// Returns the holder to which a batch of messages for this key may be sent. A moving shard takes a batch only if
-    /// its depth is above zero, and in an older cluster version it takes none.
+    /// its depth is above zero.
     pub(super) fn holder(&self, key: &str, depth: u8) -> Option<ShardOwner> {
-        self.holder_even_if_moving(key).filter(|holder| !holder.is_revoked || (depth > 0 && self.settles_batches))
+        self.holder_even_if_moving(key).filter(|holder| !holder.is_revoked || depth > 0)
     }
 
     /// Returns true if the holder of this key's shard is giving it up.

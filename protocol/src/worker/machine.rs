@@ -60,7 +60,6 @@ use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::GRACE;
 use crate::profile::shortened;
-use crate::state::compat::shares::Share;
 use crate::state::{
     Begun, FailureCause, GpuSet, KeeperRoom, Nesting, Outcome, PackedOptions, Refused, Resources, WorkerOffer,
     check_result,
@@ -120,9 +119,6 @@ pub struct Worker {
     is_closed: bool,
 
     // The facts from which the offer is computed.
-    /// Only in cluster version 3, where external workers have no sessions: their slots and task types, which the node
-    /// offers beside its own. `None` if there never were any.
-    shares: Option<Vec<Share>>,
     /// The kinds that this node cannot run at present.
     withheld: Vec<String>,
     /// The number of slots that waiting handlers lend, and the highest such number so far.
@@ -185,7 +181,6 @@ impl Worker {
             stretch: 1,
             run_state: RunState::Working,
             is_closed: false,
-            shares: None,
             withheld: Vec::new(),
             lent: 0,
             most_lent: 0,
@@ -211,7 +206,6 @@ impl Worker {
             Input::Drain => self.on_drain(now, effects),
             Input::Stop => self.on_stop(now, effects),
             Input::Tick => {}
-            Input::Shares(shares) => self.on_shares(now, shares),
             Input::Withhold(kinds) => self.withhold(now, kinds),
             Input::Lost { fence, may_have_started } => self.on_lost(now, fence, may_have_started, effects),
             Input::Lend { fence, loan } => self.attempts.lend(fence, loan),
@@ -476,10 +470,9 @@ impl Worker {
         }
 
         // Decide whether the new attempt can start here.
-        let has_handler = self.has_handler(&grant.kind);
-        // The master may have granted it before it heard that the program for this kind has left, or that the kind is
-        // withheld.
-        let is_kind_withdrawn = (!has_handler && self.shares.is_some()) || self.withheld.contains(&grant.kind);
+        let has_handler = self.config.offer.kinds.contains(&grant.kind);
+        // The master may have granted it before it heard that the kind is withheld.
+        let is_kind_withdrawn = self.withheld.contains(&grant.kind);
         // A worker that is shutting down accepts only tasks that are deeper than its waiting parents, which could not
         // end otherwise. Hooks have a special depth, which `as_parent` counts as the top level.
         let is_depth_accepted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);

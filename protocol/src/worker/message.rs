@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use super::allocations::Allocation;
 use super::outside::{Address, OutsideInput};
 use crate::master::{Grant, ToWorker};
-use crate::state::compat::shares::Share;
 use crate::state::{Begun, Options, Outcome, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
@@ -62,9 +61,6 @@ pub enum Input {
     Stop,
     /// A deadline may have passed.
     Tick,
-    /// Replaces the slots and kinds that the node offers in addition to its own, on behalf of external workers that
-    /// have no session of their own.
-    Shares(Vec<Share>),
     /// Replaces the kinds that the node leaves out of its offer, because it cannot run them at present. Running
     /// attempts continue.
     Withhold(Vec<String>),

@@ -46,7 +46,6 @@ mod prefetch;
 mod workers;
 
 pub use crate::profile::GRACE;
-pub use crate::state::compat::shares::Share;
 pub use allocations::Allocation;
 #[doc(hidden)]
 pub use attempts::GONE_MAX;

@@ -618,43 +618,17 @@ fn a_result_that_the_log_cannot_carry_is_a_failure_in_words() {
     }
 }
 
-fn resize(fence: u64) -> Grant {
-    Grant { kind: "resize".into(), ..grant(fence) }
-}
-
-/// A worker with two slots of its own, and one more for `resize`.
-fn shared() -> Bench {
-    let mut bench = Bench::welcome();
-    bench.step(Input::Shares(vec![Share { kinds: ["resize".to_owned()].into(), slots: 1 }]));
-    let said = bench.said();
-    let [ToMaster::Hello { offer, .. }] = &said[..] else { panic!("no new offer: {said:?}") };
-    assert_eq!((offer.slots, offer.kinds.contains("resize")), (3, true));
-    bench.greet(1);
-    bench.said();
-    bench
-}
-
 #[test]
 fn an_attempt_whose_outside_program_is_lost_is_handed_back_and_its_failure_is_not_reported() {
-    let mut bench = shared();
+    let mut bench = Bench::welcome();
     for (fence, may_have_started) in [(1, true), (2, false)] {
-        bench.dispatch_in(1, resize(fence));
+        bench.dispatch_in(1, grant(fence));
         assert_eq!(bench.started(), [Fence(fence)]);
         bench.step(Input::Lost { fence: Fence(fence), may_have_started });
         assert_eq!(bench.said(), [hand_back(fence, !may_have_started)]);
         bench.finish(fence, Outcome::Failed { message: "lost".into(), retry: true, output: Bytes::new() });
         assert_eq!(bench.said(), []);
     }
-}
-
-#[test]
-fn a_grant_for_an_outside_program_that_has_left_is_handed_back() {
-    let mut bench = shared();
-    bench.step(Input::Shares(Vec::new()));
-    bench.greet(1);
-    bench.said();
-    bench.dispatch_in(1, resize(1));
-    assert_eq!((bench.started(), bench.said()), (Vec::new(), vec![hand_back(1, true)]));
 }
 
 #[test]

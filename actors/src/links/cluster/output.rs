@@ -19,7 +19,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::version::Version;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -49,9 +48,6 @@ pub struct LogView {
 }
 
 impl LogView {
-    /// The cluster version from which all nodes understand other views than the default.
-    pub const SINCE: Version = Version::V9;
-
     /// Creates a view.
     #[must_use]
     pub fn new(stream: Option<OutputStream>, tail_bytes: Option<u64>) -> Self {

@@ -58,7 +58,6 @@ use protocol::state::{
     ActorQuery, Answer, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation,
     UnexpectedAnswer,
 };
-use protocol::version::Version;
 use protocol::{Fence, SessionId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -560,7 +559,6 @@ impl HostSession {
         // `arrived` has the inputs that were received in the previous iteration. `Left` means that the session is not
         // in the set of hosts any more.
         let (signals, mut arrived) = (&self.signals, Vec::new());
-        host.step(HostInput::Version(Version::FLOOR));
         loop {
             if arrived.contains(&HostInput::Left) && signals.leaving.is_cancelled() {
                 signals.left.cancel();

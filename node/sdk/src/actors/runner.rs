@@ -15,7 +15,6 @@ use futures_util::FutureExt as _;
 use protocol::hosting::{BatchRun, Handled, HostInput};
 use protocol::state::ActorFailure::{self, Failed, UnreadableMessage};
 use protocol::state::{ActorId, MessageBatch, SetId, SetPurpose};
-use protocol::version::Version;
 
 use super::durable::{decode_state, encode};
 use super::host::{ActorRunner, HostFutures, HostSession, Hosted};
@@ -50,7 +49,7 @@ impl<A: DurableActor> ActorRunner for DurableRunner<A> {
 
 async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: MessageBatch) -> HostInput {
     let (key, fence, stamp, began) = (batch.key.clone(), batch.fence, batch.stamp, Instant::now());
-    let (mut run, mut state_cache) = (BatchRun::new(batch, A::VERSION, A::RETRY, Version::FLOOR), None);
+    let (mut run, mut state_cache) = (BatchRun::new(batch, A::VERSION, A::RETRY), None);
     while let Some(message) = run.message() {
         let turn = Turn::new(key.clone(), message, fence, client.clone());
         let turn = take_turn(&*actor, turn, &message.body, &run, &mut state_cache);

@@ -204,14 +204,9 @@ impl FileCheck {
 
     /// Returns the request that deletes the needless files, and moves files into or out of the spare directory.
     fn changes(&mut self, cx: &mut StepContext<'_>) -> Request {
-        let mut deletions = std::mem::take(&mut self.needless);
+        let deletions = std::mem::take(&mut self.needless);
         self.files.retain(|file| !deletions.contains(&file.id));
-        let mut moves = Vec::from_iter(self.files.iter().filter_map(|it| Some((it.id, self.new_directory(it, cx)?))));
-        if !cx.voters.exchanges_files() {
-            // The previous release knows no spare files. So they are deleted directly, but only in a shortage.
-            let evictable = moves.drain(..).filter(|(_, dir)| *dir == OutputDir::Spare).map(|(id, _)| id);
-            deletions.extend(evictable.filter(|_| self.occasion == Occasion::Shortage));
-        }
+        let moves = Vec::from_iter(self.files.iter().filter_map(|it| Some((it.id, self.new_directory(it, cx)?))));
         deletions.iter().for_each(|id| cx.ledger.forget(*id));
         Request::Change { moves, deletions }
     }

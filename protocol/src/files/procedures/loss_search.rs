@@ -121,10 +121,7 @@ impl Procedure for LossSearch {
             return self.ask_next_node(cx);
         }
         match (&mut self.scope, response) {
-            // The cluster version may be too old for nodes to exchange files, or the voters are not known yet.
-            (_, Response::Voters(_)) if !cx.voters.exchanges_files() || cx.voters.others().is_none() => {
-                Next::fail("the places of files are not known")
-            }
+            (_, Response::Voters(_)) if cx.voters.others().is_none() => Next::fail("the places of files are not known"),
             (Scope::Suspects(remaining), Response::Voters(_)) => {
                 self.batch = take_front(remaining, BATCH);
                 self.read_records()

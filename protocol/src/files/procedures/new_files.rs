@@ -48,8 +48,6 @@ impl Procedure for NewFiles {
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match response {
             _ if self.is_transferring => Next::End(response),
-            // The cluster version may be too old for nodes to exchange files.
-            Response::Voters(_) if !cx.voters.exchanges_files() => Next::fail("the cluster exchanges no files yet"),
             Response::Voters(_) => match self.failed_log.take() {
                 Some(attempt) => Next::Ask(Request::KeepLog(attempt)),
                 None => self.transfer(cx),

@@ -103,11 +103,11 @@ impl Repair {
     }
 
     /// Begins the retries that are due within this time. There are none if neither a store nor a voter could take the
-    /// files, or if the cluster version is too old to exchange files.
+    /// files.
     fn start_retries(&mut self, within: Duration, cx: &StepContext<'_>) -> Next {
         // `ranked_voters` lists the other voters that are up. Its argument only affects their order.
         let has_destination = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
-        if cx.voters.exchanges_files() && has_destination {
+        if has_destination {
             self.due = cx.ledger.due(cx.now + within).into();
         }
         self.check_next_batch()

@@ -164,15 +164,10 @@ impl HostedActor {
         let is_idle = matches!(self.instance, Some(InstanceRecord { phase: InstancePhase::Idle, .. }));
 
         if let Some(revoked_at) = cx.shard.revoked_at {
-            // The shard is moving. A batch stays only if it can still run here, and if the shard still takes it or the
-            // sender could not send its remainder again. All other batches go back to their senders.
+            // The shard is moving. A batch stays only if it can still run here, and if the shard still takes it. All
+            // other batches go back to their senders.
             let can_run = (is_idle || may_start_instance) && cx.now.since(revoked_at) < cx.settings.stop_timeout;
-            // `is_returnable` is false only if the batch is partly handled, and its sender uses the older protocol, in
-            // which it can only repeat a whole batch.
-            let belongs_here = |batch: &QueuedBatch, shard: &HostedShard| {
-                shard.takes(batch.depth, instance_depth) || !batch.is_returnable()
-            };
-            self.settle_if(cx, |batch, shard| !(can_run && belongs_here(batch, shard)));
+            self.settle_if(cx, |batch, shard| !(can_run && shard.takes(batch.depth, instance_depth)));
         }
 
         // An idle instance gets the next message, or stops if there is none and the shard is moving. Without an

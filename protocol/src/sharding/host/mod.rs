@@ -120,9 +120,11 @@ impl ShardHost {
                     .iter()
                     .for_each(|key| self.update(now, key, HostedActor::abort));
             }
-            ShardHostInput::Request(from, Request::Deliver(batch)) => self.on_batch(now, from, batch, None),
+            ShardHostInput::Request(from, Request::Deliver(batch)) => {
+                self.responses.send(from, Response::Retry(batch.id))
+            }
             ShardHostInput::Request(from, Request::DeliverWith(batch, callers)) => {
-                self.on_batch(now, from, batch, Some(callers));
+                self.on_batch(now, from, batch, callers);
             }
             ShardHostInput::Request(from, Request::Ask { id, open }) => self.on_question(now, from, id, open),
             ShardHostInput::Started(key) => self.update(now, &key, HostedActor::on_started),
@@ -238,11 +240,11 @@ impl ShardHost {
     }
 
     /// Queues a batch, or refuses it. `callers` has the depth and the timeouts of the calls that wait for it.
-    fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) {
+    fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Callers) {
         // A batch must not run if a later request has overtaken it, because its sender may have given it up and sent
         // later messages. If the sender still wants the batch, the refusal makes it send the batch again.
         let is_overtaken = !self.responses.note_request(now, from, batch.id);
-        let depth = callers.as_ref().map_or(0, |callers| callers.depth);
+        let depth = callers.depth;
         match if is_overtaken { Err(Response::Retry(batch.id)) } else { self.admit(now, from, &batch, depth) } {
             Ok(()) => {
                 let key = batch.key.clone();

@@ -21,9 +21,6 @@ pub(super) struct QueuedBatch {
     /// The greatest depth of its calls, and of the calls behind it at the sender. A call from outside of an actor has
     /// the depth zero, and a call from a handler is one deeper than the message that is being handled.
     pub(super) depth: u8,
-    /// True if the sender uses the older protocol: it can only send the whole batch again, and cannot read the newer
-    /// responses.
-    is_indivisible: bool,
     /// The number of messages with which it arrived.
     len: usize,
     waiting: VecDeque<WaitingMessage>,
@@ -42,26 +39,21 @@ pub(super) struct WaitingMessage {
 }
 
 impl QueuedBatch {
-    /// Queues a batch that has just arrived. `callers` is `None` if the sender uses the older protocol.
-    pub(super) fn new(now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) -> Self {
-        let (size, is_indivisible) = (batch.size().max(1), callers.is_none());
-        let Callers { depth, timeouts } = callers.unwrap_or_default();
+    /// Queues a batch that has just arrived.
+    pub(super) fn new(now: Nanos, from: Endpoint, batch: Batch, callers: Callers) -> Self {
+        let size = batch.size().max(1);
+        let Callers { depth, timeouts } = callers;
         // `timeouts` has one entry for each call, and none for one-way messages.
         let mut timeouts = timeouts.into_iter();
         let waiting = VecDeque::from_iter(batch.messages.into_iter().enumerate().map(|(position, message)| {
             let timeout = message.is_call.then(|| timeouts.next()).flatten();
             WaitingMessage { message, position, deadline: timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX)) }
         }));
-        Self { from, id: batch.id, size, depth, is_indivisible, len: waiting.len(), waiting, failed: Vec::new() }
+        Self { from, id: batch.id, size, depth, len: waiting.len(), waiting, failed: Vec::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
-    }
-
-    /// Returns true if the sender can send the waiting messages again, so that none of them is lost by settling.
-    pub(super) fn is_returnable(&self) -> bool {
-        !self.is_indivisible || self.waiting.len() == self.len
     }
 
     /// Returns the ids of the calls that wait.
@@ -82,8 +74,7 @@ impl QueuedBatch {
         self.failed.push((id, why));
     }
 
-    /// Fails the waiting calls that match, and returns their ids with the failure, in a form that the sender's version
-    /// can read.
+    /// Fails the waiting calls that match, and returns their ids with the failure.
     pub(super) fn fail_calls(
         &mut self,
         why: &DeliveryFailure,
@@ -95,14 +86,7 @@ impl QueuedBatch {
             self.failed.extend(has_failed.then(|| (it.message.id, why.clone())));
             !has_failed
         });
-        let readable = |(id, why): &(u64, DeliveryFailure)| match why {
-            DeliveryFailure::NotStarted(why) if self.is_indivisible => (
-                *id,
-                DeliveryFailure::Actor(crate::state::ActorFailure::Failed(format!("the actor has failed: {why}"))),
-            ),
-            _ => (*id, why.clone()),
-        };
-        self.failed[first..].iter().map(readable).collect()
+        self.failed[first..].to_vec()
     }
 
     /// Returns the response that tells the sender what has become of each message. `is_moving` is true if the shard is
@@ -111,13 +95,9 @@ impl QueuedBatch {
         match self.waiting.front() {
             // The actor has taken all messages, and none has failed.
             None if self.failed.is_empty() => Response::Handled(self.id),
-            // No message was taken, so the sender sends the whole batch again. If the shard is moving, a newer sender
+            // No message was taken, so the sender sends the whole batch again. If the shard is moving, the sender
             // gets `Settled` instead, which also reports the move.
-            Some(_) if self.waiting.len() == self.len && (self.is_indivisible || !is_moving) => {
-                Response::Retry(self.id)
-            }
-            // The older protocol cannot say which part of a batch was handled.
-            _ if self.is_indivisible => Response::Interrupted(self.id),
+            Some(_) if self.waiting.len() == self.len && !is_moving => Response::Retry(self.id),
             // The sender learns how many messages are done, and which have failed. It sends the rest again.
             next => {
                 let done = next.map_or(self.len, |next| next.position) as u32;

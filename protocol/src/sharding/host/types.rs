@@ -49,7 +49,7 @@ pub enum ShardHostInput {
     Token {
         /// The fence of the shard's grant.
         grant: Fence,
-        /// The token for the next instances. Before cluster version 11, a grant has only one token, so this is `grant`.
+        /// The token for the next instances.
         token: Fence,
     },
     /// The node with this id is about to shut down. Accept only the messages that this node sends and the calls that

@@ -266,9 +266,7 @@ impl ShardSender {
             return;
         };
 
-        // A batch is *divisible* if the host can handle its first messages and return the rest to the sender.
-        let is_divisible = placement.is_some_and(|placement| placement.settles_batches);
-        let messages = lane.take_batch(if is_divisible { BATCH_LEN } else { INDIVISIBLE_BATCH_LEN });
+        let messages = lane.take_batch(BATCH_LEN);
 
         // Record the responses that the host owes: one for the batch, and a reply for each call in it.
         let id = self.next_id();
@@ -280,12 +278,7 @@ impl ShardSender {
         let copies = messages.iter().map(|it| it.message.clone()).collect();
         owed.batches.insert(id, BatchInFlight { key: key.clone(), messages });
         let batch = Batch { id, fence, version: self.version, key: key.clone(), messages: copies };
-        let request = if is_divisible {
-            Request::DeliverWith(batch, Callers { depth, timeouts })
-        } else {
-            Request::Deliver(batch)
-        };
-        orders.push(SenderOrder::Send(host, request));
+        orders.push(SenderOrder::Send(host, Request::DeliverWith(batch, Callers { depth, timeouts })));
     }
 
     fn on_response(&mut self, now: Nanos, host: Endpoint, response: Response, orders: &mut SenderOrders) {
@@ -300,8 +293,7 @@ impl ShardSender {
             Response::Handled(id) => self.settle(now, (host, id), ALL_DONE, |_| None, orders),
             // The batch has not reached the actor, and may be sent again.
             Response::Retry(id) => self.settle(now, (host, id), NONE_DONE, |_| None, orders),
-            // The response to a divisible batch: the host has taken its first `done` messages, and names those that
-            // have failed.
+            // The host has taken the first `done` messages, and names those that have failed.
             Response::Settled { batch, done, failed, is_moving } => {
                 // A shard that is moving counts as progress, which keeps the casts in the lane from expiring.
                 let flight = owed.batches.get(&batch).filter(|_| is_moving);
@@ -311,12 +303,7 @@ impl ShardSender {
                 let mut failed: BTreeMap<_, _> = failed.into_iter().collect_tree();
                 self.settle(now, (host, batch), done as usize, |message| failed.remove(&message.id), orders);
             }
-            Response::Interrupted(id) => {
-                // The actor may have handled only a part of the batch, so the outcome of its casts is unknown. The host
-                // reports the outcome of each call separately.
-                let failure = |message: &Message| (!message.is_call).then_some(DeliveryFailure::Unknown);
-                self.settle(now, (host, id), ALL_DONE, failure, orders);
-            }
+            Response::Interrupted(_) => {}
             // The batch has not reached the actor, and must not be sent again, so all its messages fail.
             Response::Rejected(id, why) => self.settle(now, (host, id), ALL_DONE, |_| Some(why.clone()), orders),
             Response::Reply(id, outcome) => {
@@ -519,9 +506,6 @@ const HANDLER_CAPACITY: usize = 3 * CAPACITY;
 
 /// The most messages in a batch. The crash of a host loses them.
 const BATCH_LEN: usize = 64;
-
-/// The same limit if the host cannot return a part of a batch, so that a move has to wait for all of it.
-const INDIVISIBLE_BATCH_LEN: usize = 8;
 
 /// The most ids in one request. The others follow when these have ended.
 const ASKED_MAX: usize = 16_384;

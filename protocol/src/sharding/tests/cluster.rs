@@ -8,7 +8,6 @@ use crate::state::{
     State,
 };
 use crate::types::{ClusterTime, Fence, NodeId, Seq, SessionId};
-use crate::version::Version;
 
 /// The state of a cluster with one set of shards.
 #[derive(Default)]
@@ -59,8 +58,8 @@ impl Cluster {
     }
 }
 
-pub(super) fn placement(set: &ShardSet, version: Version) -> ShardPlacement {
-    ShardPlacement::of(set, version, |session| Some(address(session)))
+pub(super) fn placement(set: &ShardSet) -> ShardPlacement {
+    ShardPlacement::of(set, |session| Some(address(session)))
 }
 
 pub(super) fn address(session: SessionId) -> Endpoint {

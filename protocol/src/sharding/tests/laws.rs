@@ -19,8 +19,7 @@ pub(super) enum Law {
     /// While all nodes and links work, a message fails only if its own handler has failed, or if it is a call whose
     /// actor could not start. In a congested run, calls may also time out.
     NoNeedlessFailure,
-    /// The token of a key never falls, and rises unless the previous instance has stopped in order or the cluster
-    /// is older than version 11.
+    /// The token of a key never falls, and rises unless the previous instance has stopped in order.
     GrowingTokens,
     /// The condition `held` accepts the token of an instance for as long as the instance runs.
     HeldTokens,

@@ -8,7 +8,6 @@ use super::cluster::{Cluster, SETTINGS, TIMEOUT, address, placement};
 use crate::sharding::*;
 use crate::state::{ShardAction, shard_of};
 use crate::types::{Fence, Nanos, NodeId, SessionId};
-use crate::version::Version;
 
 struct Script {
     now: Nanos,
@@ -34,7 +33,7 @@ impl Script {
     }
 
     fn show_placement(&mut self) -> Vec<SenderOrder> {
-        self.tell_sender(SenderInput::Placed(placement(&self.cluster.set(), Version::V11)))
+        self.tell_sender(SenderInput::Placed(placement(&self.cluster.set())))
     }
 
     /// Lets the cluster apply a change of the host's session, and shows the host the result.

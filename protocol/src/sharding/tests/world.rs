@@ -22,7 +22,6 @@ use crate::mutants::{Bug, is_on};
 use crate::sharding::*;
 use crate::state::{ActorFailure, ShardAction, ShardSet, shard_of};
 use crate::types::{Fence, Nanos, NodeId, SessionId};
-use crate::version::Version;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Faults {
@@ -65,8 +64,6 @@ pub(super) fn simulate(seed: u64, faults: Faults) -> Result<Counts, Law> {
 struct World {
     dice: Dice,
     faults: Faults,
-    /// The cluster version. Before version 11, hosts cannot return a part of a batch.
-    version: Version,
     /// True if messages may fail that no actor has seen.
     excuses_failures: bool,
     was_congested: bool,
@@ -137,12 +134,10 @@ enum ActorEvent {
 
 impl World {
     fn new(seed: u64, faults: Faults) -> Self {
-        let is_old = seed % 5 == 4;
         let mut world = Self {
             dice: Dice(seed),
             faults,
-            version: if is_old { Version::V10 } else { Version::V11 },
-            excuses_failures: faults == Faults::All || (is_old && faults == Faults::Actors),
+            excuses_failures: faults == Faults::All,
             was_congested: false,
             moving_since: BTreeMap::new(),
             ms: 0,
@@ -282,15 +277,13 @@ impl World {
                 self.step_sender(to.port as usize, SenderInput::Responses(from, responses))?;
             }
             (_, Event::Placement(index, set)) => {
-                self.step_sender(index, SenderInput::Placed(placement(&set, self.version)))?;
+                self.step_sender(index, SenderInput::Placed(placement(&set)))?;
             }
             (_, Event::Input(session, input)) => self.step_host(session, input)?,
             (_, Event::Actor(id, event)) => self.step_actor(id, event)?,
             (_, Event::Release(session, action)) => self.change(session, action),
             (_, Event::NextToken(session, grant)) => {
-                let is_old = self.version < Version::V11;
-                let token = if is_old { Some(grant) } else { self.cluster.next_token(session, grant) };
-                if let Some(token) = token {
+                if let Some(token) = self.cluster.next_token(session, grant) {
                     self.after(40, Event::Input(session, ShardHostInput::Token { grant, token }));
                 }
                 self.publish();
@@ -318,7 +311,7 @@ impl World {
                 // A key calls only greater keys, because a cycle of calls could never be answered.
                 let own: u64 = key.parse().expect("keys are numbers");
                 let callee = own + 1 + self.dice.below(2 * KEYS);
-                if callee >= KEYS || self.version < Version::V11 {
+                if callee >= KEYS {
                     return self.step_actor(id, ActorEvent::Return);
                 }
                 let call = self.submit(callee, depth.map(|depth| depth.saturating_add(1)))?;
@@ -330,7 +323,7 @@ impl World {
                 self.finish_message(&id, MessageOutcome::Interrupted)?;
                 let ended = self.process(session).instances.remove(&key).expect("the actor runs");
                 check(self.cluster.is_held(ended.token) || is_on(Bug::ReleasesRunningActors), Law::HeldTokens)?;
-                self.ledger.on_stopped(&key, end == InstanceEnd::Orderly || self.version < Version::V11);
+                self.ledger.on_stopped(&key, end == InstanceEnd::Orderly);
                 self.step_host(session, ShardHostInput::Stopped(key, end))
             }
         }

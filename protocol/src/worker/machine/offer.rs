@@ -18,31 +18,28 @@
 //!
 //! # Other terms
 //!
-//! An *allocation* is the resources and GPUs that one attempt holds. *Shares* exist only in clusters of older versions,
-//! in which external workers have no sessions of their own. Each of them then adds its slots and task types, its share,
-//! to its node's offer.
+//! An *allocation* is the resources and GPUs that one attempt holds.
 
 use std::time::Duration;
 
 use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
-use crate::state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, PackedOptions, Resources, WorkerOffer};
+use crate::state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, PackedOptions, WorkerOffer};
 use crate::types::Nanos;
-use crate::worker::{Allocation, PREFETCH_MAX, Share};
+use crate::worker::{Allocation, PREFETCH_MAX};
 
 impl Worker {
-    /// Returns what this node and its shares can run.
+    /// Returns what this worker can run.
     pub(super) fn offer(&self) -> WorkerOffer {
         let mut offer = self.config.offer.clone();
         offer.kinds.retain(|kind| !self.withheld.contains(kind));
 
-        // Add the lent slots and the shares. A worker that is ending offers no slots.
+        // Add the lent slots. A worker that is ending offers no slots.
         if offer.slots > 0 {
             // Only a worker with slots of its own offers lent ones.
             offer.slots = offer.slots.saturating_add(self.lent);
         }
-        Share::add_all(self.shares(), &mut offer);
         if !self.is_open() {
             offer.slots = 0;
         }
@@ -51,12 +48,8 @@ impl Worker {
         offer.resources -= &self.held_by_old_sessions;
         offer.held_by_parents.clone_from(&self.held_by_parents);
 
-        // Shares, resources and the fields below are encoded as labels, and `check_offer` limits the number of labels.
-        // So each optional part is left out if the offer does not fit with it. A cluster with shares is too old for
-        // resources, so the resources can be dropped there.
-        if !offer.shares.is_empty() && check_offer(&offer).is_err() {
-            offer.resources = Resources::default();
-        }
+        // The fields below are encoded as labels, and `check_offer` limits the number of labels. So each of them is
+        // left out if the offer does not fit with it.
         offer.nesting = self.nesting;
         offer.prefetch = self.prefetch.size();
         if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
@@ -91,13 +84,6 @@ impl Worker {
     pub(in crate::worker) fn close(&mut self, now: Nanos) {
         self.is_closed = true;
         self.announce_offer(now);
-    }
-
-    pub(super) fn on_shares(&mut self, now: Nanos, shares: Vec<Share>) {
-        if self.shares.as_ref() != Some(&shares) {
-            self.shares = Some(shares);
-            self.announce_offer(now);
-        }
     }
 
     /// Sets the task types that the offer leaves out although the worker has handlers for them.
@@ -234,19 +220,9 @@ impl Worker {
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
     }
 
-    /// Returns the slots of this worker and its shares, including `lent` lent slots.
+    /// Returns the slots of this worker, including `lent` lent slots.
     pub(super) fn slots_with(&self, lent: u32) -> u32 {
-        let shared = self.shares().iter().map(|share| share.slots);
-        shared.fold(self.config.offer.slots.saturating_add(lent), u32::saturating_add)
-    }
-
-    /// Returns true if this worker or one of its shares runs tasks of this kind.
-    pub(super) fn has_handler(&self, kind: &str) -> bool {
-        self.config.offer.kinds.contains(kind) || self.shares().iter().any(|share| share.kinds.contains(kind))
-    }
-
-    fn shares(&self) -> &[Share] {
-        self.shares.as_deref().unwrap_or_default()
+        self.config.offer.slots.saturating_add(lent)
     }
 
     /// Returns the least depth of the tasks that this worker takes, if it takes any. A worker that is shutting down

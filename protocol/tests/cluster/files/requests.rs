@@ -6,7 +6,6 @@ use std::time::Duration;
 use protocol::client::{CallError, CallWork, Consistency};
 use protocol::files::{BATCH, DiskFile, FileRecords, StoredObject, TaskResults, VoterDetails, VoterFacts};
 use protocol::state::{Answer, Operation, Query, RosterView, State, TaskDetails, TaskPart, TaskState, WorkerView};
-use protocol::version::Version;
 
 use super::*;
 
@@ -326,7 +325,6 @@ impl World {
         let others = (!voters.is_empty()).then(|| Vec::from_iter(voters.into_iter().filter(|node| *node != me)));
         let views = Vec::<WorkerView>::try_from(state.query(&Query::VoterNodes)).expect("the answer fits");
         let zones = views.iter().filter_map(|it| Some((it.node, it.offer.zone()?.to_owned()))).collect();
-        let exchanges_files = state.version() >= Version::FLOOR;
         let details = match pauses {
             Ok(Answer::Pauses(pauses)) => Some(VoterDetails { drained: pauses.workers.clone(), zones }),
             _ => None,
@@ -337,7 +335,7 @@ impl World {
         if let Some(others) = &others {
             self.process(at).voters.clone_from(others);
         }
-        VoterFacts { exchanges_files, others, details }
+        VoterFacts { others, details }
     }
 
     fn list_commands(&mut self, at: usize, after: TaskId) -> Response {

@@ -155,10 +155,7 @@ impl World {
             (_, Answer::Shards(ShardAnswer::Holding(Some(holding)))) => self.on_holding(id, &holding),
             (_, mail @ Answer::Actors(_)) => {
                 let mail = Option::try_from(mail).expect("a member asks only for mail");
-                self.drive(
-                    id,
-                    [HostInput::Version(self.check.oracle.version()), mail.map_or(HostInput::Left, HostInput::Mail)],
-                );
+                self.drive(id, [mail.map_or(HostInput::Left, HostInput::Mail)]);
             }
             // A repeated drain or release finds that the host has left.
             (Stage::Host(_), Answer::Refused(state::Refused::NotFound)) => {}

@@ -15,7 +15,6 @@ use protocol::state::{
     ActorAction, ActorOperation, ActorQuery, Answer, ClientEnd, Command, Mail, NewMessage, Operation, Put, Query,
     Refused, Sent, SetPurpose, ShardAction, ShardOperation, State,
 };
-use protocol::version::Version;
 use protocol::{Seq, SessionId, TaskId};
 
 use super::bank::{self, ACCOUNTS, NEW_CODE, OLD_CODE, SPARE};
@@ -163,7 +162,7 @@ impl Bank {
             HostOrder::Run(batch) => {
                 let Some(&(_, version)) = self.hosts.get(&session) else { return };
                 let (fence, stamp) = (batch.fence, batch.stamp);
-                let mut run = BatchRun::new(batch, version, bank::retry_of(version), Version::NEWEST);
+                let mut run = BatchRun::new(batch, version, bank::retry_of(version));
                 while run.message().is_some() {
                     bank::take_turn(&mut run);
                 }
@@ -191,7 +190,6 @@ impl Bank {
         let session = self.register();
         if self.change(session, ShardAction::Join { count: 64, value: "".into(), version }) == Answer::Ok {
             self.hosts.insert(session, (ActorHost::new(set_of(SetPurpose::Actors), session, version), version));
-            self.step(session, HostInput::Version(Version::NEWEST));
         }
     }
 

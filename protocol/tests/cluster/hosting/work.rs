@@ -129,8 +129,7 @@ impl World {
             self.judge(Err(format!("H11 n{} begins a turn of {key}, and an earlier one has not ended", at + 1)));
         }
         self.member(id).running.insert(key.clone());
-        let (mut run, mut takes) =
-            (BatchRun::new(batch, version, bank::retry_of(version), self.check.oracle.version()), 0);
+        let (mut run, mut takes) = (BatchRun::new(batch, version, bank::retry_of(version)), 0);
         while let Some(message) = run.message().filter(|_| takes < 10 * MS) {
             let words = bank::words(&message.body);
             self.show(at, || format!("runs `{}` for {key}", words.join(" ")));

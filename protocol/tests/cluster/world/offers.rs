@@ -55,7 +55,7 @@ impl World {
     fn with_parents(&self, work: CallWork) -> CallWork {
         let CallWork::Write(Operation::Submit(specs)) = work else { return work };
         let view = self.check.oracle.state.master_view(Epoch(0));
-        let running = view.tasks.iter().rev().filter(|_| view.waiting.has_depths());
+        let running = view.tasks.iter().rev();
         let mut tasks: Vec<TaskDefinition> = specs.into_iter().map(TaskDefinition::from).collect();
         for (child, parent) in tasks.iter_mut().step_by(2).zip(running) {
             child.options.parent = parent.assigned.map(|grant| Parent { task: parent.id, fence: grant.fence });

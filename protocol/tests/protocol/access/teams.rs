@@ -11,7 +11,6 @@ use protocol::state::{
 use protocol::task_history::{HistoryPage, HistorySearch, PastTask};
 use protocol::types::{ClusterTime, Incarnation, NodeId, Seq, SessionId, TaskId};
 use protocol::version::Version;
-use protocol::worker::Share;
 
 pub(super) fn team(prefix: &str) -> Access {
     Access { role: ClientRole::Operator, prefix: prefix.into() }
@@ -244,7 +243,6 @@ fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
         for &kind in kinds {
             let failing = Failing { kind: kind.into(), since: ClusterTime(1), why: "no disk".into() };
             offer.labels.insert(Failing::LABEL.into(), failing.to_label());
-            offer.labels.insert(format!("{}{kind}", Share::LABEL), "0 1".into());
         }
         let (node, incarnation, session) = (NodeId(1), Incarnation(1), SessionId(1));
         vec![WorkerView { node, incarnation, session, offer: offer.into(), ttl: HOUR, assigned: 0 }]

@@ -97,11 +97,8 @@ impl Stage {
                 self.host.step(HostInput::ReportVerdicts(number, verdicts));
             }
             HostOrder::Run(batch) => {
-                let (fence, stamp, mut run) = (
-                    batch.fence,
-                    batch.stamp,
-                    BatchRun::new(batch, 1, ActorRetry::tries(9).except_calls(), Version::NEWEST),
-                );
+                let (fence, stamp, mut run) =
+                    (batch.fence, batch.stamp, BatchRun::new(batch, 1, ActorRetry::tries(9).except_calls()));
                 while let Some(ActorMessage { body, .. }) = run.message().cloned() {
                     let effects = match &body[..] {
                         b"abort" => return false,

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use protocol::sharding::{Endpoint, ShardPlacement};
 use protocol::state::SetId;
-use protocol::version::Version;
 use protocol::{Revision, SessionId};
 
 use crate::client::{Client, ClientInternals as _};
@@ -68,7 +67,7 @@ impl PlacementInputs {
         let found = futures_util::future::try_join_all(new.map(|session| host_of(client, session))).await?;
         self.hosts.extend(found);
         self.revision = Some(set.revision);
-        Ok(ShardPlacement::of(&set, Version::FLOOR, |session| *self.hosts.get(&session)?))
+        Ok(ShardPlacement::of(&set, |session| *self.hosts.get(&session)?))
     }
 }
 
