@@ -72,6 +72,9 @@ numbered! {
         11, V10 => pub replay_of: Option<TaskId>,
         /// The number of the input line from which it was made, if its job was created from lines of input.
         15, V10 => pub line: Option<u64>,
+        /// True if a `keep` was chosen for it, for a task above it in its workflow, or for its job. The history then
+        /// has neither its input nor its error, and its logs end with its record.
+        16, V12 => pub has_chosen_keep: bool,
     }
 }
 
@@ -225,6 +228,10 @@ impl EndedTask {
         }
         task.message.truncate(task.message.floor_char_boundary(KEPT_PREFIX_MAX));
         task.input.truncate(KEPT_PREFIX_MAX);
+        // An entry is never rewritten when `keep` ends, so it gets nothing that must be deleted then.
+        if task.has_chosen_keep {
+            (task.input, task.error) = Default::default();
+        }
         task
     }
 }

@@ -103,3 +103,30 @@ fn a_flood_removes_the_logs_of_its_own_tenant_and_a_removed_log_says_so() {
         assert_eq!((log.status.code(), out(&log).as_str()), (Some(0), text), "{}", err(&log));
     }
 }
+
+#[test]
+fn a_chosen_keep_also_bounds_the_log_and_the_copies_in_the_history() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let [plain, chosen] = [("plain", None), ("private", Some(10_000))].map(|(word, keep_ms)| {
+        let script = format!("echo {word} >&2; echo failed >&2; exit 3");
+        cluster.ended(&cluster.submit(NewTask { keep_ms, retries: Some(0), ..shell(&script) })).id
+    });
+    let history = || out(&ask(&cluster, &["task", "history", "-o", "jsonl"]));
+    cluster.until("the history has both", || history().matches(r#""exit_code":3"#).count() == 2);
+    assert!(history().contains("plain") && !history().contains("private"), "{}", history());
+
+    ask(&cluster, &["task", "dead", "drop", &plain]);
+    cluster.until("the log is refused", || err(&ask(&cluster, &["task", "logs", &chosen])).contains("with its record"));
+    // A node looks for expired logs soon after its start, and then once an hour.
+    cluster.stop(0);
+    cluster.processes.restart(0).expect("it starts again");
+    cluster.ready();
+    let data = cluster.processes.data_directory(0);
+    let files_with = |word: &str| {
+        let files = ["task-logs", "failed-logs"].into_iter().flat_map(|name| fs::read_dir(data.join(name)).unwrap());
+        let logs = files.flatten().filter(|file| file.file_name() != "index").flat_map(|file| fs::read(file.path()));
+        logs.filter(|log| String::from_utf8_lossy(log).contains(word)).count()
+    };
+    cluster.until("its logs are deleted", || files_with("private") == 0);
+    assert_eq!(files_with("plain"), 2);
+}

@@ -18,6 +18,7 @@
 mod claims;
 mod driver;
 pub(crate) mod history;
+mod log_retention;
 mod outcomes;
 mod passes;
 pub(crate) mod peers;
@@ -67,6 +68,7 @@ pub(crate) struct Files {
     outputs: Arc<OutputStore>,
     logs: TaskLogs,
     log_retention: Duration,
+    chosen_keeps: parking_lot::Mutex<log_retention::ChosenKeeps>,
     store: Option<Store>,
     history: ClusterHistory,
     archive: ArchiveHandle,
@@ -129,6 +131,7 @@ impl Files {
             outputs,
             logs,
             log_retention,
+            chosen_keeps: Default::default(),
             store,
             history,
             archive,

@@ -58,14 +58,7 @@ impl Files {
                     self.has_files().await || self.on_disk(move |_| !logs.tasks(Duration::ZERO).is_empty()).await,
                 )
             }
-            Request::ListOldLogs => {
-                let (logs, retention) = (logs(), self.log_retention);
-                let old =
-                    self.list_readable().await.into_iter().filter(|file| file.id.is_log() && file.age > retention);
-                // The files that are logs are the ends of the logs of failed attempts.
-                let failed = old.map(|file| file.id).collect();
-                Response::OldLogs { whole: self.on_disk(move |_| logs.tasks(retention)).await, failed }
-            }
+            Request::ListOldLogs => self.expiring_logs().await,
             Request::DeleteWholeLogs(tasks) => {
                 let logs = logs();
                 self.on_disk(move |_| logs.remove(&tasks)).await;
@@ -114,7 +107,9 @@ impl Files {
                 page.map(|(tasks, next)| Response::Commands { tasks, next }).map_err(|it| it.to_string())?
             }
             Request::IsInHistory(task) => {
-                Response::Answer(records::past_task(client, task).await.map_err(|it| it.to_string())?.is_some())
+                // The history does not prolong the logs of a task with a chosen `keep`.
+                let past = records::past_task(client, task).await.map_err(|it| it.to_string())?;
+                Response::Answer(past.is_some_and(|past| !past.has_chosen_keep))
             }
         })
     }
@@ -125,7 +120,7 @@ impl Files {
     }
 
     /// Lists the files on this node, and skips the directories that cannot be read.
-    async fn list_readable(&self) -> Vec<LocalFile> {
+    pub(super) async fn list_readable(&self) -> Vec<LocalFile> {
         self.on_disk(|disk| disk.list().collect()).await
     }
 

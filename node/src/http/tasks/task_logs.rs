@@ -194,6 +194,10 @@ impl AttemptOutput {
         if task.attempts == 0 {
             return Err(Diagnostic::new(Code::NotFound, format!("{id} has ended without an attempt")));
         }
+        if task.has_chosen_keep {
+            return Err(Diagnostic::new(Code::NotFound, format!("the log of {id} was removed with its record"))
+                .hint("the `keep` of a task also limits its log"));
+        }
         let attempt = attempt_of(id, task.attempts, number)?;
         // Entries of earlier releases have only the name of the worker.
         let members = state.node.members();

@@ -191,6 +191,11 @@ impl Jobs {
         Some(self.members.get(&member.key())?.source.as_ref()?.number)
     }
 
+    /// Returns true if the task's job has a retention period other than the default.
+    pub(in crate::tasks) fn has_chosen_keep(&self, task: TaskId) -> bool {
+        self.job_of(task).is_some_and(|id| self.records[&id].settings.keep.is_some())
+    }
+
     /// Returns the priority of the task's job, if that has one.
     pub(in crate::tasks) fn priority_for(&self, task: TaskId) -> Option<i32> {
         self.records[&self.job_of(task)?].settings.priority

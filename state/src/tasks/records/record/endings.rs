@@ -114,10 +114,17 @@ impl Tasks {
             has_children: options.has_steps() && self.workflows.has_children(record.id),
             cause: options.cause().or_else(|| self.undo.undone_by(record.id)),
             replay_of: options.replay_of(),
+            has_chosen_keep: self.has_chosen_keep(record.id),
             message,
             ..PastTask::new(serial, record.id, kind, state.stage(), record.attempts, None, None, None, None, input)
         };
         Collected { ending: EndedTask { task, output }, submitted: record.submitted, grant: record.grant() }
+    }
+
+    /// Returns true if a retention period was chosen for a task, for one of its ancestors, or for their job.
+    fn has_chosen_keep(&self, id: TaskId) -> bool {
+        let has_own = |task| self.records.get(&task).is_some_and(|stored| !stored.record().has_default_keep());
+        self.path_to_root(id).any(|task| has_own(task) || self.jobs.has_chosen_keep(task))
     }
 
     /// Returns the serial number of the last task that has finished, which is the number of all tasks that have ever
