@@ -36,7 +36,7 @@ fn each_job_has_the_folder_the_input_the_arguments_and_the_runs_that_cron_gives_
 }
 
 #[test]
-fn a_second_import_repeats_no_job_and_prunes_only_its_own() {
+fn a_second_import_repeats_no_job_and_removes_only_its_own() {
     let user = User::new();
     user.write("a", "# server A\r\nDB=shop\r\n@daily ./dump\r\nDB=billing\r\n@daily ./dump\r\n");
     user.write("b", "@daily ./report");
@@ -45,12 +45,10 @@ fn a_second_import_repeats_no_job_and_prunes_only_its_own() {
     assert_eq!(all.len(), 3, "{all:?}");
 
     user.write("a", "PATH=/bin\nDB=billing\n@daily ./dump\n");
-    let kept = user.import(&["a"]);
-    assert!(err(&kept).contains("--prune removes it") && user.names() == all, "{}", err(&kept));
-    let foretold = out(&user.import(&["a", "--prune", "--dry-run"]));
+    let foretold = out(&user.import(&["a", "--dry-run"]));
     assert!(foretold.contains("would replace dump-") && foretold.contains("would remove dump-"), "{foretold}");
     assert_eq!(user.names(), all);
-    user.import(&["a", "--prune"]);
+    user.import(&["a"]);
     assert_eq!(user.names().iter().map(|name| &name[..4]).collect::<Vec<_>>(), ["dump", "repo"]);
 }
 
@@ -61,12 +59,42 @@ fn equal_lines_of_several_crontabs_keep_their_schedules() {
         user.write(file, "@daily ./dump");
     }
     user.import(&["a", "b"]);
-    user.import(&["b", "--prune"]);
+    user.import(&["b"]);
     assert_eq!(user.names().len(), 2);
     for flag in ["--name=web1", "--name=web2", "--needs=name=n1", "--needs=name=n2"] {
         user.import(&["a", flag]);
     }
-    assert_eq!(user.names().len(), 6);
+    assert_eq!(user.names().len(), 4, "another name is another crontab, but other needs replace the schedule");
+}
+
+#[test]
+fn a_crontab_without_a_name_is_refused_if_an_earlier_one_had_other_lines() {
+    let user = User::new();
+    let import = |text: &str, flags: &[&str]| {
+        user.write("a", text);
+        let mut import = command(&[&["schedule", "import", "-"], flags].concat(), &user.home);
+        import.stdin(fs::File::open(user.home.join("a")).expect("it is there"));
+        import.env("TENURE_NODES", user.cluster.processes.https().join(",")).output().expect("the binary is there")
+    };
+    assert!(import("@yearly ./dump", &[]).status.success());
+    assert!(import("@yearly ./dump\n@yearly ./report", &[]).status.success());
+    let refused = import("@yearly ./dump --all\n@yearly ./report", &[]);
+    assert!(err(&refused).contains("had other lines: dump-") && user.names().len() == 2, "{}", err(&refused));
+    assert!(import("@yearly ./clean", &["--name=other"]).status.success());
+}
+
+#[test]
+fn a_job_runs_only_as_the_user_that_its_line_names() {
+    let user = User::new();
+    let own = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten().expect("the user has a name").name;
+    let other = if own == "nobody" { "root" } else { "nobody" };
+    let home = user.home.display();
+    user.write("a", format!("HOME={home}\n@yearly {own} touch own\n@yearly {other} touch other\n"));
+    user.import(&["a", "--system"]);
+    let run = |name: &String| user.cluster.ended(&out(&ask(&user.cluster, &["schedule", "run", name]))).message;
+    let failures: Vec<_> = user.names().iter().filter_map(run).collect();
+    assert!(matches!(&failures[..], [why] if why.contains(&format!("the user `{other}`"))), "{failures:?}");
+    assert_eq!(["own", "other"].map(|file| user.home.join(file).exists()), [true, false]);
 }
 
 #[test]
@@ -86,13 +114,13 @@ fn a_folder_of_the_system_is_read_with_its_users() {
     user.write("cron.d/clean.dpkg-old", "@daily root old\n");
     let notes = err(&user.import(&["cron.d"]));
     for words in
-        ["clean, line 2: the job runs as the user of the node", "no mail is sent to ops", "dpkg-old is left out"]
+        ["clean, line 2: the job needs a node that runs as `nobody`", "no mail is sent to ops", "dpkg-old is left out"]
     {
         assert!(notes.contains(words), "{notes}");
     }
     assert!(matches!(&user.names()[..], [name] if name.starts_with("clean-")));
     fs::remove_file(user.home.join("cron.d/clean")).expect("it is there");
-    user.import(&["cron.d/", "--prune"]);
+    user.import(&["cron.d/"]);
     assert_eq!(user.names(), [""; 0]);
 }
 
@@ -124,7 +152,7 @@ fn a_second_import_names_the_flags_that_change() {
     assert_eq!(err(&user.import(&["a"])).trim(), format!("{name} changes {changes}"));
     assert_eq!(err(&user.import(&["a"])), "");
     let notes = err(&user.import(&["a", "--needs=disk=ssd"]));
-    assert!(notes.contains("--needs from none to disk=ssd") && notes.contains("both run"), "{notes}");
+    assert!(notes.contains("--needs from none to disk=ssd") && user.names().len() == 1, "{notes}");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! `tenure schedule import`: each job of a crontab becomes a schedule that does what cron did.
 //!
 //! A *job* here is one line of a crontab, and is unrelated to `tenure job`. The name of its schedule is derived from
-//! the line, so importing the same crontab again replaces the schedules and adds no duplicates.
+//! the line, so importing the same crontab again replaces the schedules and adds no duplicates. The schedules of lines
+//! that were changed or deleted are removed.
 //!
 //! `run` reads the crontabs (`Args::jobs`), builds a schedule for each job (`Args::schedule`), adds these schedules,
 //! and then removes outdated ones. Each job is a `Planned`, with these fields among others:
@@ -56,9 +57,6 @@ pub struct Args {
     /// Skip lines that cannot be converted to a schedule
     #[arg(long)]
     skip_invalid: bool,
-    /// Remove the schedules whose lines have been deleted from this crontab
-    #[arg(long)]
-    prune: bool,
     /// Name by which a later import recognises this crontab [default: the machine and the path; none for stdin]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: Option<String>,
@@ -70,7 +68,7 @@ pub struct Args {
 }
 
 /// Adds or replaces a schedule for each job. Then removes the schedules that earlier releases created for the same jobs
-/// under other names and, with `--prune`, the schedules whose jobs are no longer in the crontab.
+/// under other names and the schedules whose jobs are no longer in the crontab.
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
@@ -79,6 +77,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     let existing = existing_schedules(cluster).await?;
     // Identical jobs get the suffixes `-2`, `-3` and so on, so that their names differ.
     jobs::number(&mut jobs, &existing);
+    args.check_unnamed(&jobs, &existing)?;
 
     // Add or replace the schedule of each job.
     for (job, schedule) in jobs.iter().zip(&new_schedules) {
@@ -102,21 +101,13 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
             let was_paused = existing.get(&job.former_name).is_some_and(|former| former.is_paused);
             add(job, schedule, was_paused, cluster, frame).await.map_err(|error| error.cause(&job.place))?;
         }
-        if let Some(earlier) = earlier {
-            args.note_changes(job, earlier, &changes, output);
-        }
+        args.note_changes(job, &changes, output);
     }
 
-    // Remove the outdated schedules. Without `--prune`, the schedules of deleted lines are only mentioned.
+    // Remove the outdated schedules.
     let under_former_names: BTreeSet<_> =
         jobs.iter().map(|job| &job.former_name).filter(|name| existing.contains_key(*name)).collect();
-    let mut obsolete = args.obsolete(&jobs, &existing);
-    if !args.prune {
-        obsolete
-            .drain(..)
-            .for_each(|name| output.note(format!("{name} is not in the crontab any more; --prune removes it")));
-    }
-    for name in under_former_names.into_iter().chain(obsolete) {
+    for name in under_former_names.into_iter().chain(args.obsolete(&jobs, &existing)) {
         remove(name, args.dry_run, cluster, output).await?;
     }
     Ok(())
@@ -125,10 +116,6 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
 impl Args {
     /// Reads the crontabs, and plans their jobs.
     fn jobs(&self, output: &Output) -> Result<Vec<Planned>, Diagnostic> {
-        if self.prune && self.name.is_none() && self.files.iter().any(|file| sources::name_of(file).is_empty()) {
-            return Err(Diagnostic::new(Code::Usage, "--prune cannot know which schedules came from this input")
-                .hint("name a file, or give each import of this crontab the same --name"));
-        }
         let mut all = Vec::new();
         for file in &self.files {
             all.extend(sources::read(file, self.system, output)?);
@@ -144,16 +131,28 @@ impl Args {
         Ok(jobs::plan(&all, &json!([self.name, self.flags.task_options.task()?.needs])))
     }
 
+    /// Refuses a crontab without a name if an earlier one had other lines. It may be an edited version, whose old lines
+    /// must go, or a different crontab, whose lines must stay.
+    fn check_unnamed(&self, jobs: &[Planned], existing: &BTreeMap<String, Schedule>) -> Result<(), Diagnostic> {
+        let is_unnamed = self.name.is_none() && self.files.iter().any(|file| sources::name_of(file).is_empty());
+        let unnamed = existing.values().filter(|known| known.crontab.as_deref() == Some(""));
+        let others: Vec<_> =
+            unnamed.map(|known| known.name.as_str()).filter(|name| jobs.iter().all(|job| job.name != *name)).collect();
+        if !is_unnamed || others.is_empty() {
+            return Ok(());
+        }
+        let others = others.join(", ");
+        Err(Diagnostic::new(Code::Usage, format!("an earlier import without a name had other lines: {others}")).hint(
+            "if this crontab replaces that one, remove them with `tenure schedule rm`; otherwise give this one a --name",
+        ))
+    }
+
     /// Tells the user how a job differs from its earlier schedule, because the user may have forgotten a flag.
-    fn note_changes(&self, job: &Planned, earlier: &Schedule, changes: &[FlagChange], output: &Output) {
+    fn note_changes(&self, job: &Planned, changes: &[FlagChange], output: &Output) {
         let (name, verb) = (&job.name, if self.dry_run { "would change" } else { "changes" });
         if !changes.is_empty() {
             let changes: Vec<_> = changes.iter().map(FlagChange::to_string).collect();
             output.note(format!("{name} {verb} {}", changes.join(", ")));
-        }
-        // An import with other `--needs` has named the schedule differently. Without `--prune`, that schedule stays.
-        if !self.prune && ![name, &job.former_name].contains(&&earlier.name) {
-            output.note(format!("{name} does not replace {}, which has other --needs, so both run", earlier.name));
         }
     }
 

@@ -95,6 +95,7 @@ impl Planned {
             stdin_base64: job.input.as_deref().filter(|_| text.is_none()).map(base64),
             env,
             home,
+            user: user.cloned(),
             keep_background: true,
             crontab: Some(found.name.clone()),
             ..ExecPayload::default()
@@ -113,7 +114,7 @@ fn home_of(user: Option<&String>) -> Option<OsString> {
 }
 
 fn notes(job: &CronJob, user: Option<&String>) -> Vec<String> {
-    let user = user.map(|user| format!("the job runs as the user of the node, even if that is not `{user}`"));
+    let user = user.map(|user| format!("the job needs a node that runs as `{user}`, and fails without one"));
     let delay = job.variable("RANDOM_DELAY").map(|_| "RANDOM_DELAY has no effect".to_owned());
     let input = job.input.as_ref().map(|_| {
         r"as in cron, the command ends at `%`, and the rest is its input; write `\%` for a percent sign".to_owned()

@@ -18,6 +18,9 @@ use crate::handler::word::Word;
 pub struct ExecPayload {
     /// The program and its arguments.
     pub command: Vec<Word>,
+    /// The name of the user as whom the program must run. A node that runs as another user declines the attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The input of the program, as a string.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,

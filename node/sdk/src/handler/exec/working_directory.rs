@@ -69,8 +69,10 @@ impl NodeDirectories {
         Self { node, ..self }
     }
 
-    /// Chooses the directories of a command. Declines the attempt if a required directory or path is unusable.
+    /// Chooses the directories of a command. Declines the attempt if a required directory or path is unusable, or if
+    /// the command needs another user.
     pub(super) fn place(&self, exec: &ExecPayload) -> Result<WorkingDirectory, TaskError> {
+        exec.user.as_deref().map_or(Ok(()), |user| self.require_user(user))?;
         let mut chosen = WorkingDirectory::default();
         chosen.home = match &exec.home {
             Some(home) => Some(self.usable_or_substitute(home, &mut chosen)?),
@@ -100,6 +102,21 @@ impl NodeDirectories {
         }
         chosen.targets.0 = TargetFiles::watch(exec.targets.iter().map(|target| chosen.path_of(target)));
         Ok(chosen)
+    }
+
+    /// Declines the attempt unless this process runs as the named user.
+    fn require_user(&self, name: &str) -> Result<(), TaskError> {
+        let own = nix::unistd::geteuid();
+        if nix::unistd::User::from_name(name).is_ok_and(|user| user.is_some_and(|user| user.uid == own)) {
+            return Ok(());
+        }
+        let node = self.node.as_deref().unwrap_or("this node");
+        Err(TaskError::retry(format!(
+            "no node that was tried runs as the user `{name}` ({node} has the user id {own}); start a node as that \
+             user, or name the nodes' user in the crontab"
+        ))
+        .because(protocol::state::FailureCause::NotStarted)
+        .declining(false))
     }
 
     /// Returns the error that declines a command. The user sees its message if no other node can run the command
