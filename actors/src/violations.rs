@@ -13,6 +13,7 @@ use std::{fs, io, thread};
 use protocol::replica::{Rule, Violation};
 
 use crate::clock;
+use crate::store::{create_private_directory, spare};
 
 /// Reports violations.
 #[derive(Clone, Debug)]
@@ -25,7 +26,7 @@ impl Violations {
     /// Creates the metric with the value zero for every rule, so that the first violation shows as an increase.
     pub(crate) fn new(data: Option<&Path>) -> Self {
         Rule::ALL.into_iter().for_each(|rule| count(rule, 0));
-        Self { folder: data.map(|data| data.join("violations")) }
+        Self { folder: data.map(|data| data.join(spare::VIOLATIONS)) }
     }
 
     /// Reports a violation. Those without a history are only counted, because there may be many.
@@ -58,7 +59,8 @@ fn count(rule: Rule, violations: u64) {
 
 /// Writes a history, and removes the oldest ones.
 fn save(folder: &Path, name: &str, violation: &Violation) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
+    // If this fails for another reason than that the directory exists, so does the write.
+    let _ = create_private_directory(folder);
     let text = format!("{}: {}\n\n{}\n", violation.rule.as_str(), violation.evidence, violation.history.join("\n"));
     fs::write(folder.join(name), text)?;
     let mut files = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;

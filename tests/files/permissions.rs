@@ -1,5 +1,6 @@
 //! Tests of directories that a node or a command may not use. They also prove that the tests of files meet permission
-//! errors when they run as root. Further tests check who may use a file after the command line has replaced it.
+//! errors when they run as root. Further tests check who may use a file that a node or the command line has
+//! written.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
@@ -10,7 +11,7 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::sending::{Laptop, one_node};
 use crate::command_line::{ask, err};
-use crate::support::{TestCluster, do_permissions_apply, shell};
+use crate::support::{TestCluster, command, do_permissions_apply, shell};
 
 #[test]
 fn a_node_that_may_not_write_an_output_names_the_cause_and_stores_later_ones() {
@@ -95,3 +96,32 @@ fn access_of(path: &Path) -> (u32, u32, Vec<u8>) {
 const ACL: &str = "system.posix_acl_access";
 
 const EACCES: &str = "Permission denied";
+
+#[test]
+fn only_the_user_of_a_node_can_use_its_files_and_its_backups() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    cluster.ended(&cluster.submit(NewTask { retries: Some(0), ..shell("head -c 1000000 /dev/zero; exit 1") }));
+    let data = cluster.processes.data_directory(0);
+    let entries = || fs::read_dir(&data).expect("it is there").map(|entry| entry.expect("it is there").path());
+    let is_shared = |path: &Path| fs::metadata(path).is_ok_and(|found| found.mode() & 0o077 != 0);
+    let shared = || Vec::from_iter(entries().filter(|path| is_shared(path)));
+    cluster.until("the history is written", || data.join("history").exists());
+    assert!(shared().is_empty(), "{:?}", shared());
+
+    // An earlier release has left the permissions to the umask. The operator's own file is not the node's to change.
+    cluster.stop(0);
+    for name in ["notes", "tenure.journal.damaged-0"] {
+        fs::write(data.join(name), "").expect("there is room");
+    }
+    entries().for_each(|path| fs::set_permissions(path, Permissions::from_mode(0o755)).expect("it is ours"));
+    cluster.processes.restart(0).expect("it starts again");
+    cluster.ready();
+    assert_eq!(shared(), [data.join("notes")]);
+
+    let backup = cluster.processes.folder().join("backup");
+    let redirected = fs::File::create(&backup).expect("there is room");
+    redirected.set_permissions(Permissions::from_mode(0o644)).expect("it is ours");
+    let mut save = command(&["backup", "save", "-"], cluster.processes.folder());
+    let saved = save.env("TENURE_NODES", cluster.processes.https().join(",")).stdout(redirected).output();
+    assert!(saved.expect("the binary is there").status.success() && !is_shared(&backup));
+}

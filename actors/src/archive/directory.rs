@@ -9,9 +9,8 @@
 //! number of tasks. The `Catalog`, a part of the replicated state, lists the files that should exist.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use platform::files::{Draft, PRIVATE, sync_directory};
 use protocol::archive::{ArchiveDisk, ArchiveSpace, BundleContents, Catalog, DiskDemand, FileName, ReadError};
 
 use super::budget::{DiskBudget, has_own_disk};
+use crate::store::create_private_directory;
 use crate::store::spare::ARCHIVE;
 
 /// The archive of one node.
@@ -46,7 +46,7 @@ impl ArchiveDirectory {
     fn create(&mut self) -> io::Result<PathBuf> {
         let directory = self.data.join(ARCHIVE);
         if !directory.is_dir() {
-            DirBuilder::new().mode(0o700).create(&directory)?;
+            create_private_directory(&directory)?;
             sync_directory(&self.data)?;
             self.lock = None;
         }

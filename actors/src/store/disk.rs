@@ -38,12 +38,13 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::mem;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
+use platform::files::PRIVATE;
 use protocol::durable::{Durable, GENESIS, HardState, Persist};
 use protocol::{Incarnation, LogId, NodeId};
 use redb::backends::FileBackend;
@@ -551,7 +552,7 @@ fn create(directory: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<Red
 
 /// Creates an empty file, or empties the existing one.
 fn create_file(path: &Path) -> Result<File, StoreError> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path);
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(PRIVATE).open(path);
     file.map_err(|cause| StoreError::io("create", path, cause))
 }
 

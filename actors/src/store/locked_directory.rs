@@ -18,15 +18,15 @@
 //! * The lock file says [`SYNCED`] only if the last process has closed the log, and no write of the log has failed.
 //! * The path is absolute, so it stays valid if the process changes its working directory.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use platform::files::sync_directory;
+use platform::files::{PRIVATE, sync_directory};
 
 use super::disk::{FILE, JOURNAL};
-use super::{StoreError, page_cache, recovery, spare};
+use super::{StoreError, create_private_directory, page_cache, privacy, recovery, spare};
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
@@ -52,8 +52,8 @@ struct WatchedFile {
 }
 
 impl LockedDirectory {
-    /// Locks the directory, and creates it if it does not exist. Frees the space that the log needs, completes an
-    /// interrupted recovery, and makes durable what earlier processes have left.
+    /// Locks the directory, and creates it if it does not exist. Makes its files private, frees the space that the log
+    /// needs, completes an interrupted recovery, and makes durable what earlier processes have left.
     pub(super) fn claim(path: &Path) -> Result<Self, StoreError> {
         let path = &std::path::absolute(path).map_err(|cause| StoreError::io("find", path, cause))?;
         create(path)?;
@@ -62,6 +62,7 @@ impl LockedDirectory {
             .write(true)
             .create(true)
             .truncate(false)
+            .mode(PRIVATE)
             .open(path.join(LOCK))
             .map_err(|cause| StoreError::io("create the lock file in", path, cause))?;
         match lock.try_lock() {
@@ -71,6 +72,7 @@ impl LockedDirectory {
             }
             Err(TryLockError::Error(cause)) => return Err(StoreError::io("lock", path, cause)),
         }
+        privacy::restrict(path)?;
         let is_synced = read_lock(&mut lock).lines().nth(1) == Some(SYNCED);
         // Evicts files of tasks if the disk is short of space. On a full disk, even writing the process id needs that.
         spare::clear(path);
@@ -178,7 +180,7 @@ fn create(path: &Path) -> Result<(), StoreError> {
         Some(parent) => parent,
         None => return Ok(()),
     };
-    match DirBuilder::new().mode(0o700).create(path) {
+    match create_private_directory(path) {
         Ok(()) => sync(parent),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {
             // The process that created it may have ended before it could sync.

@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use platform::files::{Draft, USUAL, directory_of, sync_directory};
+use platform::files::{Draft, PRIVATE, directory_of, sync_directory};
 use protocol::LogId;
 use protocol::durable::Durable;
 
@@ -45,7 +45,7 @@ impl NoteFile {
     }
 
     fn replace(&self) -> io::Result<()> {
-        let mut draft = Draft::at(self.path.with_extension("new"), USUAL)?;
+        let mut draft = Draft::at(self.path.with_extension("new"), PRIVATE)?;
         draft.write_all(self.text.as_bytes())?;
         draft.replace_durably(&self.path)
     }

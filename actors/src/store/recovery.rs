@@ -34,7 +34,7 @@ use protocol::version::Version;
 use super::disk::{DiskStore, FILE, JOURNAL};
 use super::locked_directory::{self, LockedDirectory};
 use super::spare::ARCHIVE;
-use super::{LogStore, NoteFile, StoreChange, StoreError, salvage};
+use super::{LogStore, NoteFile, StoreChange, StoreError, create_private_directory, salvage};
 
 /// A data directory that can be recovered. It stays locked until this is dropped.
 #[derive(Debug)]
@@ -313,7 +313,7 @@ fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Res
 fn new_draft(directory: &LockedDirectory) -> Result<PathBuf, StoreError> {
     let draft = directory.file(DRAFT);
     remove(&draft)?;
-    fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
+    create_private_directory(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
     Ok(draft)
 }
 
@@ -334,17 +334,17 @@ pub(super) const DRAFT: &str = "recovery.new";
 
 /// The directory of a recovery that has taken effect. The new files wait in its subdirectory [`NEW`], and the old files
 /// are moved into it.
-const EXCHANGE: &str = "recovery";
+pub(super) const EXCHANGE: &str = "recovery";
 const NEW: &str = "new";
 
 /// The first part of the names of directories with old files. A number follows.
-const OLD_FILES_PREFIX: &str = "before-recovery-";
+pub(super) const OLD_FILES_PREFIX: &str = "before-recovery-";
 
 /// Files in the data directory that the crate `node` writes: the cluster's name, the addresses of its members, and the
 /// join list of the last start.
-const NAME: &str = "cluster";
-const MEMBERS: &str = "members";
-const JOIN: &str = "join";
+pub(super) const NAME: &str = "cluster";
+pub(super) const MEMBERS: &str = "members";
+pub(super) const JOIN: &str = "join";
 
 /// Number of chunks that are written in one commit. Together they have 16 MiB.
 const CHUNKS_PER_COMMIT: usize = 64;

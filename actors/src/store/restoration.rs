@@ -18,10 +18,10 @@ use protocol::archive::{ArchiveDisk as _, FileName};
 use protocol::replica::{RecoveredIdentity, SavedState};
 use protocol::version::Version;
 
-use super::StoreError;
 use super::locked_directory::{LOCK, LockedDirectory};
 use super::recovery::{DRAFT, begin_anew};
 use super::spare::ARCHIVE;
+use super::{StoreError, create_private_directory};
 use crate::archive::ArchiveDirectory;
 
 /// The reason why a backup cannot be restored into a directory.
@@ -120,7 +120,7 @@ impl Restoration {
             check_empty(directory.path())?;
             let draft = directory.file(ARCHIVE_DRAFT);
             let _ = fs::remove_dir_all(&draft);
-            fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
+            create_private_directory(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
             self.directory = Some(directory);
         }
         Ok(self.directory.as_ref().expect("it was just claimed"))

@@ -268,6 +268,9 @@ pub const HISTORY: &str = "history";
 /// The directory in the data directory with the files of the archive. They are never evicted.
 pub const ARCHIVE: &str = "archive";
 
+/// The subdirectory with the evidence of broken invariants.
+pub(crate) const VIOLATIONS: &str = "violations";
+
 /// The name prefix of a file that is still being written, such as a copy of another node's output.
 pub const DRAFT_PREFIX: &str = "draft-";
 

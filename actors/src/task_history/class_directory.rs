@@ -19,6 +19,7 @@ use protocol::sorting::OrderBy as _;
 use super::class::HistoryClass;
 use super::excerpt::Excerpt;
 use super::segment::Segment;
+use crate::store::create_private_directory;
 
 /// The files of one class.
 pub(super) struct ClassDirectory {
@@ -105,7 +106,7 @@ impl ClassDirectory {
     /// Writes a segment to `path`, without a sync. Creates the directory if it is missing.
     fn create_as(&self, path: &Path, segment: &Segment, records: &[u8]) -> io::Result<File> {
         if !self.path.exists() {
-            fs::create_dir(&self.path)?;
+            create_private_directory(&self.path)?;
         }
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(PRIVATE).open(path)?;
         // A file without a head is removed, because the size limit would not count it.

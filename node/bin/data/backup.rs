@@ -24,6 +24,7 @@ use api::cluster::status::{self, BackupQuery};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::text::counted;
+use cli::access::secret::protect_stdout;
 use cli::shell::exit::Exit;
 use cli::shell::frame::CommandFrame;
 use cli::shell::output::{Format, Output, Paint};
@@ -52,8 +53,8 @@ pub(crate) enum Verb {
     /// If the cluster cannot supply all archived results, the backup is saved without them, and the command fails. If
     /// FILE exists, such a backup gets the name FILE.incomplete.
     Save {
-        /// File to write, or `-` for stdout. Only its owner can read the file. An existing backup is replaced only when
-        /// the new backup is complete
+        /// File to write, or `-` for stdout. Only its owner can read the file, also if stdout is redirected to it. An
+        /// existing backup is replaced only when the new backup is complete
         file: PathBuf,
     },
     /// Check the integrity of a backup, and summarise its contents
@@ -275,7 +276,7 @@ impl BackupDestination {
                 Err(Diagnostic::new(Code::Usage, "a backup is not text, and stdout is a terminal")
                     .hint("name a file, or send stdout to a file or to another program"))
             } else {
-                Ok(Self::Stdout)
+                protect_stdout().map(|()| Self::Stdout)
             };
         }
         // A symbolic link stays, and its file is replaced.

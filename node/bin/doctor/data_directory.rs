@@ -109,16 +109,13 @@ fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
     };
     let owner_finding =
         Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
-    // In a volume, the node writes through the group's permissions, so these are allowed. Permissions for other users
-    // are only a note there, because other users seldom have access to a volume.
-    let (forbidden_bits, worst, wanted) = if owner.is_volume {
-        (0o007, FindingLevel::Note, "770")
-    } else {
-        (FORBIDDEN_BITS, FindingLevel::Warning, "700")
-    };
+    // The node's files are private, so the directory may be readable. In a volume, the node writes through the group's
+    // permissions. Permissions for other users are only a note there, because other users seldom have access to it.
+    let (forbidden_bits, worst, wanted) =
+        if owner.is_volume { (0o002, FindingLevel::Note, "770") } else { (0o022, FindingLevel::Warning, "700") };
     let level = if mode & forbidden_bits == 0 { FindingLevel::Ok } else { worst };
     let mode_finding = Finding::new(level, "mode", format!("mode of {path}"), format!("{mode:03o}"))
-        .should_be(format!("{wanted}, so that no other user reads the data"))
+        .should_be(format!("{wanted}, so that no other user replaces the data"))
         .remedy(format!("`chmod {wanted} {path}`"));
     vec![owner_finding.remedy(remedy), mode_finding]
 }
@@ -145,9 +142,6 @@ fn judge_contents(path: &str, contents: &Result<StoredLog, StoreError>, is_runni
     Finding::new(level, "data", format!("data in {path}"), value).remedy(remedy)
 }
 
-/// The bits of a mode that let other users read or change a directory. Members of the group may read it.
-const FORBIDDEN_BITS: u32 = 0o027;
-
 /// A directory at the top of a file system. It belongs to root, and does not count as a file of another user.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -163,8 +157,8 @@ mod tests {
         let good = DirectoryOwner::new((7, 0o40700), true, &[7, 7], 7);
         let levels = |owner| judge_owner("data", owner, 7).iter().map(|finding| finding.level).collect::<Vec<_>>();
         assert_eq!(levels(good), [FindingLevel::Ok, FindingLevel::Ok]);
-        assert_eq!(levels(DirectoryOwner { mode: 0o750, ..good }), [FindingLevel::Ok, FindingLevel::Ok]);
-        assert_eq!(levels(DirectoryOwner { mode: 0o755, ..good }), [FindingLevel::Ok, FindingLevel::Warning]);
+        assert_eq!(levels(DirectoryOwner { mode: 0o755, ..good }), [FindingLevel::Ok, FindingLevel::Ok]);
+        assert_eq!(levels(DirectoryOwner { mode: 0o775, ..good }), [FindingLevel::Ok, FindingLevel::Warning]);
         assert_eq!(levels(DirectoryOwner { user: 8, ..good }), [FindingLevel::Note, FindingLevel::Ok]);
         assert_eq!(
             levels(DirectoryOwner::new((7, 0o700), true, &[7, 0], 7)),
@@ -179,9 +173,9 @@ mod tests {
             findings.iter().map(|finding| finding.level).collect::<Vec<_>>()
         };
         assert_eq!(levels(0o42770, &[]), [FindingLevel::Ok, FindingLevel::Ok], "before the first start");
-        assert_eq!(levels(0o42775, &[7, 7]), [FindingLevel::Ok, FindingLevel::Note]);
+        assert_eq!(levels(0o42777, &[7, 7]), [FindingLevel::Ok, FindingLevel::Note]);
         assert_eq!(levels(0o42770, &[0, 7]), [FindingLevel::Warning, FindingLevel::Ok]);
-        assert_eq!(levels(0o40755, &[7]), [FindingLevel::Warning, FindingLevel::Warning], "the node cannot write here");
+        assert_eq!(levels(0o40755, &[7]), [FindingLevel::Warning, FindingLevel::Ok], "the node cannot write here");
     }
 
     #[test]

@@ -99,7 +99,7 @@ fn refused(path: &Path, error: &io::Error) -> Diagnostic {
 }
 
 /// If stdout is a file, lets only its owner read it.
-pub(crate) fn protect_stdout() -> Result<(), Diagnostic> {
+pub fn protect_stdout() -> Result<(), Diagnostic> {
     let protect = || -> io::Result<()> {
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         if stdout.metadata()?.is_file() {

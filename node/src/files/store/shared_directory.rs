@@ -6,8 +6,8 @@
 //!
 //! * The root is never created. Without its mount, the files would go to the local disk.
 //! * A mount that hangs blocks at most [`THREADS_MAX`] threads.
-//! * Files and directories get the permissions of the root, whatever the umask is. If the root has the setgid bit, they
-//!   get its group, too. This matters because the nodes may run as different users.
+//! * Only the users who may write to the root can use the files and directories in it, whatever the umask is. These are
+//!   the users of the nodes, which may differ. If the root has the setgid bit, the files get its group, too.
 
 use std::fs::{self, DirEntry, File, Permissions, ReadDir};
 use std::io::{self, ErrorKind, Write as _};
@@ -116,23 +116,28 @@ impl StoreBackend for SharedDirectory {
 /// some file systems have none.
 fn write(root: &Path, path: &Path, mut source: CheckedSource) -> io::Result<()> {
     let (directory, root_metadata) = (path.parent().unwrap_or(root), root.metadata()?);
+    let mode = mode_for_writers(root_metadata.mode());
 
-    // Create the file's directory with the permissions of the root.
-    if !directory.exists() {
-        tolerate(ErrorKind::AlreadyExists, fs::create_dir(directory))?;
-        // The mask leaves out the root's sticky bit, with which the master could not delete the files of other users.
-        let set_mode = |mask: u32| fs::set_permissions(directory, Permissions::from_mode(root_metadata.mode() & mask));
-        // A sandbox may refuse every mode with the setgid bit, as systemd's `RestrictSUIDSGID` does.
-        let _ = set_mode(SETGID | 0o777).or_else(|_| set_mode(0o777));
-        sync_directory(root)?;
+    // Create the file's directory, or restrict one that admits more users. That also protects the files in it.
+    let set_mode = |mode: u32| fs::set_permissions(directory, Permissions::from_mode(mode));
+    // A sandbox may refuse every mode with the setgid bit, as systemd's `RestrictSUIDSGID` does.
+    let restrict = || drop(set_mode(mode).or_else(|_| set_mode(mode & !SETGID)));
+    match directory.metadata() {
+        Ok(found) if directory != root && found.mode() & 0o077 & !mode != 0 => restrict(),
+        Ok(_) => {}
+        Err(_) => {
+            tolerate(ErrorKind::AlreadyExists, fs::create_dir(directory))?;
+            restrict();
+            sync_directory(root)?;
+        }
     }
 
-    // Give the draft the group and the permissions of the root, without the bits for execution.
+    // Give the draft the group of the root, and the directory's permissions without the bits for execution.
     let mut draft = tempfile::Builder::new().prefix(DRAFT).tempfile_in(directory)?;
     if root_metadata.mode() & SETGID != 0 && draft.as_file().metadata()?.gid() != root_metadata.gid() {
         let _ = fchown(draft.as_file(), None, Some(root_metadata.gid()));
     }
-    let _ = draft.as_file().set_permissions(Permissions::from_mode(root_metadata.mode() & 0o666));
+    let _ = draft.as_file().set_permissions(Permissions::from_mode(mode & 0o666));
 
     // Write the content, and make it durable before the file gets its name.
     let mut part = Vec::new();
@@ -143,6 +148,13 @@ fn write(root: &Path, path: &Path, mut source: CheckedSource) -> io::Result<()> 
     sync(draft.as_file())?;
     draft.persist(path)?;
     sync_directory(directory)
+}
+
+/// Returns the mode of a directory in a root with this mode. For example, 0755 gives 0700, and 2775 gives 2770. The
+/// sticky bit is left out, because with it the master could not delete the files of other users.
+fn mode_for_writers(root: u32) -> u32 {
+    let of_class = |class: u32| if root & class & 0o222 == 0 { 0 } else { root & class };
+    (root & SETGID) | 0o700 | of_class(0o070) | of_class(0o007)
 }
 
 /// Makes the names in a directory durable. Some network file systems refuse the call, because their server does that.

@@ -79,6 +79,20 @@ async fn a_file_gets_the_group_of_the_root_even_if_its_directory_lacks_the_setgi
     assert_eq!(directory.join(name_of(file)).metadata().unwrap().gid(), root.metadata().unwrap().gid());
 }
 
+#[tokio::test]
+async fn only_the_users_who_may_write_to_the_root_can_read_a_file() {
+    for (of_root, expected) in [(0o755, [0o700, 0o600]), (0o775, [0o770, 0o660]), (0o1777, [0o777, 0o666])] {
+        let Setup { store, root, local, file, _directory } = setup();
+        let directory = root.join(OWN.to_string());
+        fs::create_dir(&directory).unwrap();
+        fs::set_permissions(&directory, fs::Permissions::from_mode(of_root & 0o777)).unwrap();
+        fs::set_permissions(&root, fs::Permissions::from_mode(of_root)).unwrap();
+        store.put(OWN, file, local).await.unwrap();
+        let modes = [&directory, &directory.join(name_of(file))].map(|path| path.metadata().unwrap().mode() & 0o777);
+        assert_eq!(modes, expected, "{of_root:o}");
+    }
+}
+
 #[test]
 fn a_sync_is_repeated_only_if_the_file_system_lacks_the_call() {
     let errors = [Errno::NOTSUP, Errno::NOTTY, Errno::IO, Errno::NOSPC];

@@ -20,9 +20,9 @@
 //! `Some(true)` for an optional decline, `Some(false)` for any other decline, and `None` for a failure.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -241,7 +241,11 @@ impl ReportFiles {
         let directory = match data.map(|data| data.join(spare::REPORTS)) {
             Some(directory) => builder.tempdir_in(&directory).or_else(|_| {
                 // This is the first command, or a cleaner of temporary files has removed the directory.
-                fs::create_dir_all(&directory).and_then(|()| builder.tempdir_in(&directory))
+                DirBuilder::new()
+                    .recursive(true)
+                    .mode(0o700)
+                    .create(&directory)
+                    .and_then(|()| builder.tempdir_in(&directory))
             })?,
             None => builder.tempdir()?,
         };

@@ -14,8 +14,9 @@
 //!
 //! This file also declares the environment variables through which `tenure step` and commands learn their context.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use actors::store::spare;
@@ -68,7 +69,8 @@ impl StepFiles {
     /// temporary directory, and a repeated name is not detected.
     fn beside(sentinel: Option<PathBuf>, name: &str) -> io::Result<Option<Self>> {
         let attempt_directory = sentinel.as_deref().and_then(Path::parent);
-        let directory = attempt_directory.map_or_else(TempDir::new, TempDir::new_in)?;
+        let parent = attempt_directory.map_or_else(std::env::temp_dir, Path::to_owned);
+        let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
         let markers = attempt_directory.unwrap_or(directory.path()).join(MARKERS);
         let Some(marker) = marker(&markers, name)? else { return Ok(None) };
         File::create(directory.path().join(spare::EFFECTS))?;

@@ -15,6 +15,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{AccessFlags, access};
@@ -160,7 +161,8 @@ impl NodeDirectories {
     fn create_empty_directory(&self) -> io::Result<ScratchDirectory> {
         let parent = Some(std::env::temp_dir()).filter(|parent| !self.is_data(parent));
         let parent = parent.unwrap_or_else(|| "/tmp".into());
-        Ok(tempfile::Builder::new().prefix("tenure-command-").tempdir_in(parent)?.into())
+        let private = fs::Permissions::from_mode(0o700);
+        Ok(tempfile::Builder::new().prefix("tenure-command-").permissions(private).tempdir_in(parent)?.into())
     }
 
     /// Returns true for the data directory, and for the directories in it.

@@ -103,7 +103,7 @@ impl OutputDirs {
             }
         }
         let directory = self.dir_path(dir)?;
-        match fs::create_dir(&directory) {
+        match actors::store::create_private_directory(&directory) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
             _ => Ok(directory),
         }

@@ -306,7 +306,7 @@ impl LogTable {
     fn begin(&mut self, log: TaskLogId, owner: LogOwner, start: u64) -> io::Result<()> {
         if let Some(directory) = &self.directory {
             // The data directory itself must exist. If it was removed, the node stops.
-            match fs::create_dir(directory) {
+            match actors::store::create_private_directory(directory) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
             }
