@@ -84,7 +84,7 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
         },
         replace_after: protocol::replica::REPLACE_AFTER,
         history: crate::HistorySettings::default(),
-        archive: protocol::archive::ArchiveSettings::default(),
+        archive: protocol::archive::WantedSettings::default(),
         cron: |_, _, _| None,
         compaction: Compaction::every(20),
         build: Build { speaks: Version::NEWEST, release: "test".into() },

@@ -1,7 +1,6 @@
 //! The sources of a node's settings: a flag, an environment variable, the configuration file or the default.
 //!
-//! If two settings exclude each other, the one whose source takes precedence wins. A *key* is the name of a setting:
-//! its flag without the dashes.
+//! A *key* is the name of a setting: its flag without the dashes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,18 +24,6 @@ pub(crate) struct Sources {
     pub(crate) given: BTreeMap<String, (SettingSource, String)>,
     /// The global flags, such as `--node`, that were given to `tenure node`, although they are meant for clients.
     pub(crate) client_flags: Vec<String>,
-}
-
-impl SettingSource {
-    /// Returns a number that is higher for the source that takes precedence.
-    pub(crate) fn rank(&self) -> u8 {
-        match self {
-            Self::Flag => 3,
-            Self::Environment { .. } => 2,
-            Self::File { .. } => 1,
-            Self::Default => 0,
-        }
-    }
 }
 
 impl Sources {

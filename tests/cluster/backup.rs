@@ -102,6 +102,32 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
 }
 
 #[test]
+fn a_restored_cluster_keeps_its_retention_until_a_flag_lowers_it() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let (data, file) = (cluster.processes.data_directory(0), cluster.processes.folder().join("test.backup"));
+    let restart = |cluster: &mut TestCluster, flags: &[&str]| {
+        cluster.processes.kill_all();
+        cluster.processes.restart_with_flags(0, flags).expect("it starts");
+        cluster.ready();
+    };
+    let limits = |cluster: &TestCluster| {
+        cluster.answer(0).archive.map(|archive| (archive.retention_ms / 86_400_000, archive.retained_max_bytes >> 20))
+    };
+    restart(&mut cluster, &["--result-retention=90d", "--history=90d", "--history-size=8MiB"]);
+    cluster.until("the settings apply", || limits(&cluster) == Some((90, 8)));
+    save(&cluster, 0, &file);
+    cluster.processes.kill_all();
+    fs::remove_dir_all(&data).expect("its data is there");
+    assert!(ask(&cluster, &["backup", "restore", text(&file), "--data", text(&data)]).status.success());
+
+    // The other size shows that the cluster has adopted the node's proposal.
+    restart(&mut cluster, &["--history-size=9MiB"]);
+    cluster.until("the retention stays", || limits(&cluster) == Some((90, 9)));
+    restart(&mut cluster, &["--history-size=9MiB", "--result-retention=7d"]);
+    cluster.until("the flag lowers it", || limits(&cluster) == Some((7, 9)));
+}
+
+#[test]
 fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let folder = cluster.processes.folder().join(cluster.processes.label(0));

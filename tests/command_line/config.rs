@@ -159,7 +159,7 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
 }
 
 #[test]
-fn of_ephemeral_and_data_the_source_with_precedence_counts() {
+fn ephemeral_excludes_a_data_directory_unless_the_flag_overrides_the_variable() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (file, variable, flag) = (0, 1, 2);
     for (ephemeral, data) in
@@ -174,25 +174,12 @@ fn of_ephemeral_and_data_the_source_with_precedence_counts() {
         let mut args = vec!["config", "show", "-o", "json", "--config=tenure.toml"];
         args.extend(given(flag, ["--ephemeral", "--data=kept"]));
         let shown = run(folder.path(), &args, &variables);
-        if ephemeral == data {
-            assert!(shown.status.code() == Some(2) && err(&shown).contains("exclude each other"), "{}", err(&shown));
+        if (ephemeral, data) == (flag, variable) {
+            assert!(shown.status.success() && value(&shown, "data").is_null(), "{}", err(&shown));
         } else {
-            assert!(shown.status.success() && err(&shown).contains("has no effect"), "{}", err(&shown));
-            assert_eq!(value(&shown, "ephemeral"), ephemeral > data, "{args:?} {variables:?}");
-            assert_eq!(value(&shown, "data").is_null(), ephemeral > data, "{args:?} {variables:?}");
+            assert!(shown.status.code() == Some(2) && err(&shown).contains("exclude each other"), "{}", err(&shown));
         }
     }
-}
-
-#[test]
-fn a_node_keeps_its_data_if_only_its_file_is_ephemeral() {
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    fs::write(file.path(), "ephemeral = true").expect("the file is there");
-    let cluster = TestCluster::with(|settings| {
-        settings.nodes = 1;
-        settings.flags = vec![format!("--config={}", file.path().display())];
-    });
-    assert!(actors::store::has_log(&cluster.processes.folder().join(cluster.processes.label(0))));
 }
 
 #[test]
@@ -217,13 +204,15 @@ fn a_tilde_is_the_home_folder_unless_a_folder_of_that_name_has_the_data() {
 fn a_setting_that_does_not_do_what_it_seems_to_is_named() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for (flags, variables, code, said) in [
-        (&["--zookeeper-allow=10.0.0.0/8"][..], &[][..], 0, "--zookeeper-allow has no effect without --zookeeper"),
+        (&["--zookeeper-allow=10.0.0.0/8"][..], &[][..], 2, "--zookeeper-allow has no effect without --zookeeper"),
         (&["--zookeeper=127.0.0.1:0", "--zookeeper-max-session=40000"], &[], 0, "means 40000 seconds"),
         (&[], &["TENURE_TASK_LOG=64"], 0, "TENURE_TASK_LOG has no unit, so it means 64 bytes"),
-        (&["--label=zone=a,zone=b"], &[], 0, "`zone=a` has no effect"),
+        (&["--label=zone=a,zone=b"], &[], 2, "`zone=a` has no effect"),
         (&["--label=zone = a"], &[], 0, "write zone=a"),
-        (&["--node=127.0.0.1:7400"], &[], 0, "to name the other nodes, use --join"),
-        (&[], &["TENURE_SECRET=photos.secret"], 0, "TENURE_SECRET_FILE"),
+        (&["--node=127.0.0.1:7400"], &[], 2, "to name the other nodes, use --join"),
+        (&[], &["TENURE_SECRET=photos.secret"], 2, "TENURE_SECRET_FILE"),
+        (&["--result-retention=90d"], &[], 2, "raise --history"),
+        (&[], &["TENURE_NODES=127.0.0.1:7", "TENURE_ZOOKEEPER_AUTH=a:b", "TENURE_ZOOKEEPER_REQUIRE_SASL=false"], 0, ""),
         (&[], &["TENURE_TLS_CA=ca.pem\r"], 2, "TENURE_TLS_CA needs --tls-cert"),
         (&[], &["TENURE_LOG=warning"], 2, "`warning` is none of the levels"),
     ] {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use protocol::archive::{ArchiveHealth, ArchiveSettings, ArchiveWork, Archiver, Losses};
+use protocol::archive::{ArchiveHealth, ArchiveWork, Archiver, Losses, WantedSettings};
 use protocol::effects::Effects;
 use tokio::sync::oneshot;
 
@@ -62,7 +62,7 @@ impl ArchiveThread {
     /// stops the node.
     pub(crate) fn start(
         data: Option<&Path>,
-        settings: ArchiveSettings,
+        settings: WantedSettings,
         outbound: Outbound,
         fatal: Fatal,
     ) -> io::Result<Self> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::archive::ArchiveSettings;
+use protocol::archive::WantedSettings;
 use protocol::state::WorkerOffer;
 use protocol::version::Build;
 use protocol::{NodeId, Profile, replica};
@@ -54,7 +54,7 @@ pub struct Settings {
     /// The bounds of the task history. A node without a data directory keeps none.
     pub history: HistorySettings,
     /// The settings that this node proposes for the archive.
-    pub archive: ArchiveSettings,
+    pub archive: WantedSettings,
     /// The build of this node, which is reported to the other nodes.
     pub build: Build,
     /// The clock of the node's timers.

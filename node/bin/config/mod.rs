@@ -77,7 +77,9 @@ fn show(flags: StartArgs, mut settings: EffectiveSettings, output: &Output) -> R
     if flags.config.is_none() {
         output.note("no configuration file is in use; to use one, set --config or TENURE_CONFIG");
     }
-    settings.show_storage_winner(flags.is_ephemeral(&settings.sources));
+    if flags.ephemeral {
+        settings.hide_data_directory();
+    }
     let mut list = output.list("settings", &["KEY", "VALUE", "SOURCE"]);
     list.page(&settings.rows, |setting| &setting.key, PrintedSetting::cells);
     list.end(json!({}));
@@ -141,15 +143,15 @@ impl EffectiveSettings {
         Self { rows, file, arguments, sources }
     }
 
-    /// Corrects the printed row of `ephemeral` or `data`. The two settings exclude each other. If the user has given
-    /// both, the one from the source with the lower precedence is shown as turned off, with the source of the other.
-    fn show_storage_winner(&mut self, is_ephemeral: bool) {
-        let (winner, loser, value) =
-            if is_ephemeral { ("ephemeral", "data", Value::Null) } else { ("data", "ephemeral", false.into()) };
-        let source = self.sources.source_of(winner);
-        let is_overruled = self.sources.has(loser) && source.rank() > self.sources.source_of(loser).rank();
-        if let Some(row) = self.rows.iter_mut().find(|row| is_overruled && row.key == loser && row.value != value) {
-            (row.value, row.source) = (value, source.clone());
+    /// Shows that an ephemeral node has no data directory, although `TENURE_DATA` may name one.
+    fn hide_data_directory(&mut self) {
+        let source = self.sources.source_of("ephemeral");
+        let is_overridden = |row: &&mut PrintedSetting| {
+            row.key == "data"
+                && matches!((source, &row.source), (SettingSource::Flag, SettingSource::Environment { .. }))
+        };
+        if let Some(row) = self.rows.iter_mut().find(is_overridden) {
+            (row.value, row.source) = (Value::Null, source.clone());
         }
     }
 

@@ -188,7 +188,7 @@ impl MachineMeasurements {
         Self {
             settings: settings.ok().and_then(Result::ok),
             is_cluster_named: sources.has("cluster"),
-            is_ephemeral: node.is_ephemeral(sources),
+            is_ephemeral: node.ephemeral,
             has_folder: sources.has("data") || folder.as_ref().is_none_or(DirectoryState::exists),
             folder,
             disk: disk.ok().and_then(Result::ok),

@@ -2,11 +2,11 @@
 //!
 //! The node's `Builder` checks the values. This module checks what only the command line knows: where a value comes
 //! from, and how it was written. A setting's *source* is a flag, an environment variable, the configuration file or the
-//! default. The source with the higher `rank` takes precedence.
+//! default.
 //!
-//! `StartArgs` has the parsed settings, and `resolve` runs all checks on them. `Sources` knows the origin of each
-//! setting by its key: `sources.name(key)` is the setting as the user has written it, for use in messages. A warning
-//! has the same type as an error, so `config_error` builds both.
+//! `StartArgs` has the parsed settings, and `check` runs all checks on them. `Sources` knows the origin of each setting
+//! by its key: `sources.name(key)` is the setting as the user has written it, for use in messages. A warning has the
+//! same type as an error, so `config_error` builds both.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,52 +15,35 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 
 use super::StartArgs;
-use crate::sources::Sources;
+use crate::sources::{SettingSource, Sources};
 
 impl StartArgs {
-    /// Returns true if the node stores nothing on disk. A data directory from a source that takes precedence prevents
-    /// that.
-    pub(crate) fn is_ephemeral(&self, sources: &Sources) -> bool {
-        self.ephemeral && sources.source_of("ephemeral").rank() >= sources.source_of("data").rank()
-    }
-
-    /// Decides between settings that exclude each other. Returns warnings about settings that do not do what they seem
-    /// to.
-    pub(super) fn resolve(&mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
+    /// Refuses settings that exclude each other or have no effect. Returns warnings about questionable ones.
+    pub(super) fn check(&self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
         self.check_certificate(sources)?;
-        let mut warnings = Vec::from_iter(self.choose_storage(sources)?);
+        self.check_storage(sources)?;
         self.check_paths(sources)?;
         parse::amounts_by_name(&self.resource).map_err(|why| config_error(why).hint("name each resource once"))?;
-        warnings.extend(self.without_zookeeper(sources));
-        warnings.extend(self.odd_labels());
-        warnings.extend(without_unit(sources));
-        warnings.extend(for_clients(sources));
-        warnings.extend(misnamed_variables());
-        Ok(warnings)
+        self.check_zookeeper(sources)?;
+        self.check_labels()?;
+        check_client_flags(sources)?;
+        check_misnamed_variables()?;
+        Ok(self.labels_with_blanks().chain(without_unit(sources)).collect())
     }
 
-    /// Decides between `ephemeral` and `data` if both are set. The source with the higher precedence wins, with a
-    /// warning. Two settings from the same kind of source are an error.
-    fn choose_storage(&mut self, sources: &Sources) -> Result<Option<Diagnostic>, Diagnostic> {
-        if !self.ephemeral || !sources.has("data") {
-            return Ok(None);
+    /// Refuses `ephemeral` beside a data directory. Only the flag may override `TENURE_DATA`, because that variable also
+    /// serves other commands, and the container image sets it.
+    fn check_storage(&self, sources: &Sources) -> Result<(), Diagnostic> {
+        match (sources.source_of("ephemeral"), sources.source_of("data")) {
+            _ if !self.ephemeral => Ok(()),
+            (_, SettingSource::Default) | (SettingSource::Flag, SettingSource::Environment { .. }) => Ok(()),
+            _ => {
+                let (ephemeral, data) = (sources.name("ephemeral"), sources.name("data"));
+                Err(config_error(format!("{ephemeral} and {data} exclude each other"))
+                    .cause("an ephemeral node stores nothing on disk")
+                    .hint("remove the first to keep the data, or the second to lose it at each restart"))
+            }
         }
-        let (ephemeral, data) = (sources.name("ephemeral"), sources.name("data"));
-        if sources.source_of("ephemeral").rank() == sources.source_of("data").rank() {
-            return Err(config_error(format!("{ephemeral} and {data} exclude each other"))
-                .cause("an ephemeral node stores nothing on disk")
-                .hint("remove the first to keep the data, or the second to lose it at each restart"));
-        }
-        self.ephemeral = self.is_ephemeral(sources);
-        Ok(Some(if self.ephemeral {
-            config_error(format!(
-                "{data} has no effect, because {ephemeral} takes precedence: nothing is stored on disk"
-            ))
-            .hint(format!("remove {ephemeral} to keep the data"))
-        } else {
-            config_error(format!("{ephemeral} has no effect, because {data} takes precedence"))
-                .hint("remove one of them")
-        }))
     }
 
     /// Refuses a path that the node would write, if another setting names it, too.
@@ -102,32 +85,33 @@ impl StartArgs {
             .hint("set --tls-cert, --tls-key and --tls-ca, or none of them"))
     }
 
-    /// Returns a warning for each `--zookeeper-*` setting if the ZooKeeper port is off.
-    fn without_zookeeper(&self, sources: &Sources) -> Vec<Diagnostic> {
-        let unused = sources.given.keys().filter(|key| key.starts_with("zookeeper-") && self.port.zookeeper.is_none());
-        let warning = |key: &String| {
-            config_error(format!("{} has no effect without --zookeeper", sources.name(key)))
-                .hint("set the address for ZooKeeper clients with --zookeeper")
-        };
-        unused.map(warning).collect()
+    /// Refuses a `--zookeeper-*` setting if the ZooKeeper port is off.
+    fn check_zookeeper(&self, sources: &Sources) -> Result<(), Diagnostic> {
+        let is_turned_off = |key: &str| key == "zookeeper-require-sasl" && !self.port.zookeeper_require_sasl;
+        let given = sources.given.keys().find(|key| key.starts_with("zookeeper-") && !is_turned_off(key));
+        let (Some(key), None) = (given, &self.port.zookeeper) else { return Ok(()) };
+        Err(config_error(format!("{} has no effect without --zookeeper", sources.name(key)))
+            .hint("set the address for ZooKeeper clients with --zookeeper, or remove the setting"))
     }
 
-    /// Returns warnings about labels that have two values, or surrounding blanks.
-    fn odd_labels(&self) -> Vec<Diagnostic> {
-        let (mut seen, mut warnings) = (BTreeMap::new(), Vec::new());
+    /// Refuses a label with two values.
+    fn check_labels(&self) -> Result<(), Diagnostic> {
+        let mut seen = BTreeMap::new();
         for (key, value) in &self.label {
             if let Some(earlier) = seen.insert(key, value).filter(|earlier| *earlier != value) {
                 let why = format!("the label `{key}={earlier}` has no effect, because `{key}={value}` follows it");
-                warnings.push(
-                    config_error(why).hint("a label can have only one value; remove one, or use two label names"),
-                );
-            }
-            if key.trim() != key || value.trim() != value {
-                let why = format!("the blanks in the label `{key}={value}` are a part of its name or value");
-                warnings.push(config_error(why).hint(format!("write {}={}", key.trim(), value.trim())));
+                return Err(config_error(why).hint("a label can have only one value; remove one, or use two names"));
             }
         }
-        warnings
+        Ok(())
+    }
+
+    /// Returns warnings about labels with surrounding blanks.
+    fn labels_with_blanks(&self) -> impl Iterator<Item = Diagnostic> {
+        self.label.iter().filter(|(key, value)| key.trim() != key || value.trim() != value).map(|(key, value)| {
+            let why = format!("the blanks in the label `{key}={value}` are a part of its name or value");
+            config_error(why).hint(format!("write {}={}", key.trim(), value.trim()))
+        })
     }
 }
 
@@ -151,27 +135,28 @@ fn without_unit(sources: &Sources) -> Vec<Diagnostic> {
     times.chain(sizes).chain(days.map(|number| warning("history", number, "seconds", "d"))).collect()
 }
 
-/// Returns warnings about flags that every verb accepts, but that look like settings of a node.
-fn for_clients(sources: &Sources) -> impl Iterator<Item = Diagnostic> {
-    sources.client_flags.iter().filter_map(|flag| {
-        let similar = match flag.as_str() {
+/// Refuses the flags that every verb accepts, but that only a client uses. Their environment variables are allowed,
+/// because the commands of a node inherit them.
+fn check_client_flags(sources: &Sources) -> Result<(), Diagnostic> {
+    sources.client_flags.iter().try_for_each(|flag| {
+        let hint = match flag.as_str() {
             "node" | "context" => "to name the other nodes, use --join",
             "ca" => "to set the node's certificate authority, use --tls-ca",
             "token-file" => "--join-token names the file with a join token",
-            _ => return None,
+            "timeout" => "--profile sets the timeouts of a node",
+            "stale" => "give it to the commands that read",
+            _ => return Ok(()),
         };
-        Some(config_error(format!("--{flag} is for clients, and has no effect on a node")).hint(similar))
+        Err(config_error(format!("--{flag} is for clients, and has no effect on a node")).hint(hint))
     })
 }
 
-/// Returns warnings about variables that are named like a flag whose variable has another name.
-fn misnamed_variables() -> impl Iterator<Item = Diagnostic> {
+/// Refuses variables that are named like a flag whose variable has another name.
+fn check_misnamed_variables() -> Result<(), Diagnostic> {
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    let warning = |name| {
-        config_error(format!("{name} has no effect"))
-            .hint(format!("put the value in a file, and set {name}_FILE to its path"))
-    };
-    ["TENURE_SECRET", "TENURE_JOIN_TOKEN"].into_iter().filter(is_set).map(warning)
+    let Some(name) = ["TENURE_SECRET", "TENURE_JOIN_TOKEN"].into_iter().find(is_set) else { return Ok(()) };
+    Err(config_error(format!("{name} has no effect"))
+        .hint(format!("unset it; put the value in a file, and set {name}_FILE to its path")))
 }
 
 fn config_error(message: String) -> Diagnostic {

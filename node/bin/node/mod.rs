@@ -82,7 +82,7 @@ pub(crate) struct StartArgs {
     pub(crate) data: PathBuf,
     /// Store nothing on disk, so that the node has a new identity after each restart; cannot be combined with --data
     #[arg(long, env = "TENURE_EPHEMERAL")]
-    ephemeral: bool,
+    pub(crate) ephemeral: bool,
     /// Address on which this node listens for other nodes, over both TCP and UDP
     #[arg(long, env = "TENURE_LISTEN", default_value = "127.0.0.1:7400", value_name = "ADDR")]
     pub(crate) listen: String,
@@ -199,7 +199,8 @@ pub(crate) struct StartArgs {
     #[arg(long, env = "TENURE_HISTORY_SIZE", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
     history_size: u64,
     /// Time for which the result and the steps of a finished task stay readable, unless the task has its own --keep.
-    /// --history and --history-size also limit these results, and 0 deletes them after the default --keep of one hour
+    /// It must not exceed --history, and 0 deletes them after the default --keep of one hour. --history-size also
+    /// limits these results. The defaults never lower the cluster's present limits
     #[arg(long, env = "TENURE_RESULT_RETENTION", value_parser = parse::duration, default_value = "7d", value_name = "TIME")]
     result_retention: Duration,
     /// Shared directory or `s3://BUCKET/PREFIX` in which command outputs of any size are stored, so that they survive
@@ -253,12 +254,12 @@ impl ProfileName {
 
 impl StartArgs {
     /// Returns the error with which a node would refuse these settings, or else its warnings. Changes nothing.
-    pub(crate) fn rehearse(mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
+    pub(crate) fn rehearse(self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
         crate::node::log::filter("info")?;
-        let mut warnings = self.resolve(sources)?;
+        let mut warnings = self.check(sources)?;
         self.audit_log.as_deref().map_or(Ok(()), AuditLog::rehearse)?;
         warnings.extend(self.missing_store());
-        let builder = builder(self);
+        let builder = builder(self, sources);
         warnings.extend(builder.warnings());
         builder.rehearse()?;
         Ok(warnings)
@@ -296,12 +297,11 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> 
 
 /// Starts the node, and runs it until a signal arrives, an operator removes it, or it has a fatal error. In the first
 /// two cases, it then shuts down gracefully, unless another signal cuts that short.
-async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
+async fn start(args: StartArgs, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if let Some(file) = &args.config {
         tracing::info!(file = %file.display(), "read the configuration file; `tenure config show` lists all settings");
     }
-    // `resolve` decides between settings that exclude each other, and returns warnings.
-    for Diagnostic { message, hint, .. } in args.resolve(sources)? {
+    for Diagnostic { message, hint, .. } in args.check(sources)? {
         tracing::warn!(remedy = hint, "{message}");
     }
     tenure::http::monitoring::metrics::install();
@@ -326,9 +326,9 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
     let mut hangups = if reloads_on_hangup { signal(SignalKind::hangup()).ok() } else { None };
 
     // Start the node. `notifier.loading` only reports to the service manager meanwhile.
-    // The exported trace spans carry the node's name, which is its last label `name`.
-    let traces = SpanExport::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
-    let starting = traces.enable_on(builder(args)).start();
+    // The exported trace spans carry the node's name, which is its label `name`.
+    let traces = SpanExport::start(args.label.iter().find(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
+    let starting = traces.enable_on(builder(args, sources)).start();
     let node = tokio::select! {
         node = starting => node.map_err(|error| error.diagnostic().clone())?,
         exit = signals.next() => return Ok(exit),
@@ -456,7 +456,7 @@ async fn describe(node: &Node) -> Option<String> {
     })
 }
 
-fn builder(args: StartArgs) -> tenure::Builder {
+fn builder(args: StartArgs, sources: &Sources) -> tenure::Builder {
     let mut builder = Node::builder(args.cluster)
         .listen(args.listen)
         .http(args.http)
@@ -465,9 +465,13 @@ fn builder(args: StartArgs) -> tenure::Builder {
         .zone_label(args.zone_label)
         .snapshot_every(args.snapshot_every)
         .task_logs(args.task_log, args.all_task_logs)
-        .task_history(args.history, args.history_size)
-        .result_retention(args.result_retention)
         .profile(args.profile.timers());
+    // The defaults of these three are not passed on, because an explicit value can delete results.
+    let history = sources.has("history").then_some(args.history);
+    builder = builder.task_history_if_set(history, sources.has("history-size").then_some(args.history_size));
+    if sources.has("result-retention") {
+        builder = builder.result_retention(args.result_retention);
+    }
     builder = if args.ephemeral { builder.ephemeral() } else { builder.data_dir(args.data) };
     for (key, value) in args.label {
         builder = builder.label(key, value);

@@ -50,7 +50,7 @@ pub(crate) struct Args {
     zookeeper_jaas: Option<PathBuf>,
     /// Serve only ZooKeeper clients that log in with SASL
     #[arg(long, env = "TENURE_ZOOKEEPER_REQUIRE_SASL")]
-    zookeeper_require_sasl: bool,
+    pub(super) zookeeper_require_sasl: bool,
     /// Superuser that bypasses all ACLs: sasl:NAME, x509:SUBJECT or digest:USER:HASH
     #[arg(long, env = "TENURE_ZOOKEEPER_SUPER", hide_env_values = true, value_name = "IDENTITY")]
     zookeeper_super: Option<String>,

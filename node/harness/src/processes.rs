@@ -508,7 +508,9 @@ impl Processes {
         }
         args.extend(["--listen".into(), node.link.to_string(), "--http".into(), node.http.to_string()]);
         args.extend(self.join_list(index).map(|list| format!("--join={list}")));
-        args.extend(["--label".into(), format!("name={}", node.label)]);
+        if !self.settings.flags.iter().any(|flag| flag.starts_with("--label=name=")) {
+            args.extend(["--label".into(), format!("name={}", node.label)]);
+        }
         args.extend(["--slots".into(), node.slots.to_string()]);
         args.extend((self.settings.has_one_gpu_node && index > 0).then(|| "--gpus=0".into()));
         args.extend(["--profile".into(), self.settings.profile.clone()]);

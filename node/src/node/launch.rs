@@ -32,7 +32,7 @@ use api::types::short;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use membership::Membership;
-use protocol::archive::{ArchiveMode, ArchiveSettings};
+use protocol::archive::WantedSettings;
 use protocol::effects::Part;
 use protocol::replica::Compaction;
 use protocol::state::WorkerOffer;
@@ -105,7 +105,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) build: Build,
     pub(crate) task_logs: task_logs::LogLimits,
     pub(crate) history: HistorySettings,
-    pub(crate) result_retention: Duration,
+    pub(crate) archive: WantedSettings,
     pub(crate) is_tracing: bool,
 }
 
@@ -201,7 +201,7 @@ impl Node {
             gpu_ids: plan.gpu_ids,
             replace_after: plan.replace_after,
             history: HistorySettings { interpret: history::interpret, ..plan.history },
-            archive: archive_settings(plan.result_retention, plan.history),
+            archive: plan.archive,
             cron: api::cron::next,
             compaction: plan.compaction,
             build: plan.build,
@@ -427,23 +427,6 @@ fn watch_client_processes(node: NodeId, client: &Client, service_thread: &Servic
                 "cannot watch client processes on this machine: their sessions end only when they expire"
             )
         }
-    }
-}
-
-/// Returns the settings that this node proposes for the archive. Tests can ask for every task to be archived.
-fn archive_settings(retention: Duration, history: HistorySettings) -> ArchiveSettings {
-    let is_eager = std::env::var_os("TENURE_TEST_ARCHIVE_ALL").is_some_and(|value| value == "1");
-    let limit = if history.bytes == 0 { Duration::ZERO } else { history.keep };
-    if retention > limit && retention != super::builder::RESULT_RETENTION {
-        tracing::warn!(
-            "results are retained only as long as the task history; to retain them for longer, raise --history, and \
-             do not set --history-size to 0"
-        );
-    }
-    ArchiveSettings {
-        mode: if is_eager { ArchiveMode::Eager } else { ArchiveMode::On },
-        retention: retention.min(limit),
-        bytes: history.bytes,
     }
 }
 

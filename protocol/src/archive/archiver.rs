@@ -33,7 +33,7 @@ use super::scrubber::Scrubber;
 use super::size_limit::{MARGIN_SHARE, SizeLimit};
 use super::{
     ArchiveMode, ArchiveSettings, ArchiveWork, Bundle, BundleContents, Catalog, FileName, Losses, Message,
-    PendingArchiveRead, ReplicaView, Report,
+    PendingArchiveRead, ReplicaView, Report, WantedSettings,
 };
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
@@ -42,7 +42,7 @@ use crate::types::{Nanos, NodeId};
 /// The archiver on one node.
 pub struct Archiver<S> {
     node: NodeId,
-    settings: ArchiveSettings,
+    settings: WantedSettings,
     /// The files that this node has. `copies.has(name)` is true only for a file without known damage.
     copies: LocalCopies<S>,
     /// Downloads missing files from other nodes.
@@ -96,10 +96,14 @@ pub struct ArchiveHealth {
 
 impl<S: ArchiveDisk> Archiver<S> {
     /// Creates the archiver of a node. One without a disk only reads, from the files of other nodes.
-    pub fn new(node: NodeId, settings: ArchiveSettings, disk: Option<S>) -> Self {
+    pub fn new(node: NodeId, settings: impl Into<WantedSettings>, disk: Option<S>) -> Self {
+        let mut settings = settings.into();
+        if disk.is_none() {
+            settings.least.mode = ArchiveMode::Off;
+        }
         Self {
             node,
-            settings: if disk.is_some() { settings } else { ArchiveSettings { mode: ArchiveMode::Off, ..settings } },
+            settings,
             copies: LocalCopies::new(disk),
             fetcher: Fetcher::default(),
             scrubber: Scrubber::new(),
@@ -190,7 +194,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         // The disk space that the archive may need. *Guaranteed* bundles are those that no size limit may remove, for
         // example because their tasks are within their retention period. `settings.bytes` is the size limit for the
         // other, older results, and a share of the quota is added as a margin.
-        let archive = view.catalog.guaranteed_bytes().saturating_add(self.settings.bytes);
+        let wanted = self.settings.closest_to(view.catalog.settings()).bytes;
+        let archive = view.catalog.guaranteed_bytes().saturating_add(wanted);
         self.copies.demand =
             DiskDemand { quota: view.quota, archive: archive.saturating_add(view.quota / MARGIN_SHARE) };
         self.copies.catalog.clone_from(&view.catalog);
@@ -369,10 +374,11 @@ impl<S: ArchiveDisk> Archiver<S> {
     fn report(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let (catalog, last) = (&view.catalog, view.catalog.sealed_through());
         // The report also proposes a size limit for old results, which is lower than the setting if the disk is small.
-        let (guaranteed, wanted) = (catalog.guaranteed_bytes(), self.settings.bytes);
+        let settings = self.settings.closest_to(catalog.settings());
+        let (guaranteed, wanted) = (catalog.guaranteed_bytes(), settings.bytes);
         let limit =
             |space: ArchiveSpace| self.size_limit.update(self.now, space.budget, view.quota, guaranteed, wanted);
-        let settings = ArchiveSettings { bytes: self.copies.space().map_or(wanted, limit), ..self.settings };
+        let settings = ArchiveSettings { bytes: self.copies.space().map_or(wanted, limit), ..settings };
 
         let mut report = Report { written: last, complete: last, settings };
         for (bundle, name) in

@@ -41,6 +41,8 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 pub use state::archive::*;
 
@@ -89,6 +91,37 @@ pub struct Losses {
     pub first_files: Vec<FileName>,
 }
 
+/// The settings that a node accepts for the archive. It proposes those that are closest to the cluster's present ones,
+/// so a node for which the operator has chosen no limit never causes results to be deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WantedSettings {
+    /// The mode, and the lowest retention period and size.
+    pub least: ArchiveSettings,
+    /// The highest retention period.
+    pub max_retention: Duration,
+    /// The highest size, in bytes.
+    pub max_bytes: u64,
+}
+
+impl WantedSettings {
+    /// Returns the accepted settings that differ least from `present`.
+    #[must_use]
+    pub fn closest_to(self, present: ArchiveSettings) -> ArchiveSettings {
+        ArchiveSettings {
+            mode: self.least.mode,
+            retention: present.retention.min(self.max_retention).max(self.least.retention),
+            bytes: present.bytes.min(self.max_bytes).max(self.least.bytes),
+        }
+    }
+}
+
+impl From<ArchiveSettings> for WantedSettings {
+    /// Accepts exactly these settings.
+    fn from(least: ArchiveSettings) -> Self {
+        Self { least, max_retention: least.retention, max_bytes: least.bytes }
+    }
+}
+
 /// An archiver's report of its settings and of the files on its disk. The files are given by the serial numbers that
 /// their bundles got when they were sealed, which fixed their tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -97,7 +130,7 @@ pub struct Report {
     pub written: u64,
     /// The node has every bundle up to this one, except for bundles that no voter has.
     pub complete: u64,
-    /// The settings with which it was started. The size limit is lower if its disk cannot hold that much.
+    /// The settings that it proposes. The size limit is lower if its disk cannot hold that much.
     pub settings: ArchiveSettings,
 }
 

@@ -179,7 +179,7 @@ impl Replica {
         let halves = [&conf.voters, &conf.outgoing].into_iter().filter(|half| !half.is_empty());
         // While the voters change, a bundle needs a quorum of the old voters and a quorum of the new ones.
         let through = halves.map(|half| archiving.written_by_quorum(half)).min().unwrap_or(0);
-        let settings = archiving.settings_of(&conf.voters, catalog.settings());
+        let settings = archiving.settings_of(&conf.voters, catalog.settings(), catalog.stored_through());
         let command = if through > catalog.stored_through() {
             self.archiving.proposed = self.archiving.proposed.max(through);
             ArchiveCommand::Stored { through }
@@ -280,18 +280,20 @@ impl Archiving {
     }
 
     /// Returns the settings that follow from the reports. Each setting moves only as far as a majority of the voters
-    /// wants.
-    fn settings_of(&self, voters: &[NodeId], present: ArchiveSettings) -> ArchiveSettings {
+    /// wants. A report that has not reached the serial number `stored` may be older than the present settings, on which
+    /// its proposal depends, so it counts as a vote for them.
+    fn settings_of(&self, voters: &[NodeId], present: ArchiveSettings, stored: u64) -> ArchiveSettings {
+        let wanted = |report: &Report| if report.written < stored { present } else { report.settings };
         ArchiveSettings {
-            mode: self.agreed(voters, present.mode, |report| report.settings.mode),
-            retention: self.agreed(voters, present.retention, |report| report.settings.retention),
-            bytes: self.agreed(voters, present.bytes, |report| report.settings.bytes),
+            mode: self.agreed(voters, present.mode, |report| wanted(report).mode),
+            retention: self.agreed(voters, present.retention, |report| wanted(report).retention),
+            bytes: self.agreed(voters, present.bytes, |report| wanted(report).bytes),
         }
     }
 
     /// Returns the new value of one setting. For example, if the present value is 5 and three voters want 4, 7 and 9,
     /// the result is 7, because a majority wants at least 7. Without reports from a majority, the value stays.
-    fn agreed<T: Ord + Copy>(&self, voters: &[NodeId], present: T, wanted: fn(&Report) -> T) -> T {
+    fn agreed<T: Ord + Copy>(&self, voters: &[NodeId], present: T, wanted: impl Fn(&Report) -> T) -> T {
         let (values, quorum) = (self.reported(voters, wanted), quorum(voters.len()));
         match values.len().checked_sub(quorum) {
             // A majority wants at least the first of these two, and a majority wants at most the second.
@@ -301,7 +303,7 @@ impl Archiving {
     }
 
     /// Returns one value from each report of these voters, in ascending order.
-    fn reported<T: Ord + Copy>(&self, voters: &[NodeId], value: fn(&Report) -> T) -> Vec<T> {
+    fn reported<T: Ord + Copy>(&self, voters: &[NodeId], value: impl Fn(&Report) -> T) -> Vec<T> {
         let mut values: Vec<T> = voters.iter().filter_map(|node| self.reports.get(node)).map(value).collect();
         values.order_by_key(|value| *value);
         values
@@ -326,6 +328,19 @@ mod tests {
         let reports = reports.map(|(written, complete)| Report { written, complete, ..Report::default() });
         let archiving = Archiving { reports: nodes.into_iter().zip(reports).collect(), ..Archiving::default() };
         archiving.keeps_files(19, &nodes, &[nodes[1]].into(), |node| is_first_working || *node == nodes[1])
+    }
+
+    #[test]
+    fn new_voters_that_have_not_seen_the_catalog_do_not_lower_the_settings() {
+        let nodes = [NodeId(1), NodeId(2), NodeId(3)];
+        let [present, lower] = [20, 1].map(|bytes| ArchiveSettings { bytes, ..ArchiveSettings::default() });
+        let agreed = |written| {
+            let reports = [(19, present), (written, lower), (written, lower)];
+            let reports = reports.map(|(written, settings)| Report { written, settings, ..Report::default() });
+            let archiving = Archiving { reports: nodes.into_iter().zip(reports).collect(), ..Archiving::default() };
+            archiving.settings_of(&nodes, present, 19)
+        };
+        assert_eq!([agreed(0), agreed(19)], [present, lower]);
     }
 
     #[test]

@@ -58,10 +58,7 @@ impl Bucket {
             return Err(format!("`{name}` is not the name of a bucket"));
         }
         let prefix = Location::parse(prefix).map_err(|error| error.to_string())?;
-        let (client, warning) = client_for(name, config, &variables)?;
-        if let Some(warning) = warning {
-            tracing::warn!("{}: {warning}", config.display());
-        }
+        let client = client_for(name, config, &variables)?;
         Ok(Self { name: name.to_owned(), prefix, config: config.to_owned(), variables, client: Mutex::new(client) })
     }
 
@@ -127,19 +124,21 @@ impl StoreBackend for Bucket {
     }
 
     fn reload(&self) -> Result<(), String> {
-        let (client, _) = client_for(&self.name, &self.config, &self.variables)?;
+        let client = client_for(&self.name, &self.config, &self.variables)?;
         *self.client.lock() = client;
         Ok(())
     }
 }
 
-/// Returns a client, and a warning about its settings.
-fn client_for(bucket: &str, config: &Path, variables: &RoleVariables) -> Result<(AmazonS3, Option<String>), String> {
+/// Returns a client with the settings in the file `config`.
+fn client_for(bucket: &str, config: &Path, variables: &RoleVariables) -> Result<AmazonS3, String> {
     let with_path = |why: String| format!("{}: {why}", config.display());
     let text = File::open(config).and_then(|file| io::read_to_string(file.take(CONFIG_MAX)));
     let text = text.map_err(|error| with_path(error.to_string()))?;
     let settings = settings::parse(&text, variables).map_err(with_path)?;
-    let warning = settings::ignored_role(&settings);
+    if let Some(why) = settings::ignored_role(&settings) {
+        return Err(with_path(why));
+    }
     let mut builder = AmazonS3Builder::new().with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT));
     for Setting { line, name, value } in settings {
         let key = format!("aws_{name}").parse::<AmazonS3ConfigKey>();
@@ -148,7 +147,7 @@ fn client_for(bucket: &str, config: &Path, variables: &RoleVariables) -> Result<
     }
     let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
     let client = builder.with_bucket_name(bucket).with_retry(retry).build();
-    Ok((client.map_err(|error| with_path(failure(error).to_string()))?, warning))
+    client.map_err(|error| with_path(failure(error).to_string()))
 }
 
 async fn upload(client: AmazonS3, location: Location, source: CheckedSource) -> io::Result<()> {

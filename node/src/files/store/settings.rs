@@ -57,7 +57,8 @@ fn add_variables(settings: &mut Vec<Setting>, variables: &RoleVariables) {
     }
 }
 
-/// Returns a warning if the client ignores a role, and so acts under another identity than the operator expects.
+/// Returns an error message if the client would ignore a role, and so act under
+/// another identity than the operator expects.
 pub(super) fn ignored_role(settings: &[Setting]) -> Option<String> {
     for source in ROLE_SOURCES {
         let Some(given) = source.iter().find(|name| has(settings, name)) else { continue };
@@ -150,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn a_role_without_effect_gets_a_warning() {
-        let warning = |text: &str, set: &[&str]| ignored_role(&parse_with(text, set)).unwrap_or_default();
+    fn a_role_without_effect_is_found() {
+        let why = |text: &str, set: &[&str]| ignored_role(&parse_with(text, set)).unwrap_or_default();
         let role = format!("{MACHINE}\nrole_arn = own");
-        assert!(warning(&role, &[]).contains("without `web_identity_token_file`"));
-        assert!(warning(&format!("{KEYS}\nrole_arn = own"), &[]).contains("beside keys"));
-        assert!(warning(MACHINE, &["AWS_CONTAINER_CREDENTIALS_FULL_URI"]).contains("authorization_token_file"));
-        assert_eq!(warning(&role, &["AWS_WEB_IDENTITY_TOKEN_FILE"]), "");
-        assert_eq!([warning(MACHINE, &[]), warning(KEYS, &["AWS_ROLE_ARN"])], ["", ""]);
+        assert!(why(&role, &[]).contains("without `web_identity_token_file`"));
+        assert!(why(&format!("{KEYS}\nrole_arn = own"), &[]).contains("beside keys"));
+        assert!(why(MACHINE, &["AWS_CONTAINER_CREDENTIALS_FULL_URI"]).contains("authorization_token_file"));
+        assert_eq!(why(&role, &["AWS_WEB_IDENTITY_TOKEN_FILE"]), "");
+        assert_eq!([why(MACHINE, &[]), why(KEYS, &["AWS_ROLE_ARN"])], ["", ""]);
     }
 
     #[test]

@@ -95,8 +95,8 @@ impl Builder {
             compaction: self.compaction,
             build: self.build,
             task_logs: self.task_logs,
-            history: self.history,
-            result_retention: self.result_retention,
+            history: self.retention.history(),
+            archive: self.retention.archive(),
             is_tracing: self.is_tracing,
         })
     }
@@ -105,6 +105,8 @@ impl Builder {
     /// applies it, too.
     pub(super) fn check(&mut self) -> Result<Checked, Diagnostic> {
         self.check_limits()?;
+        self.check_effects()?;
+        self.retention.check()?;
         self.expand_paths()?;
 
         // The address for other nodes, and the protection of its traffic.

@@ -7,13 +7,14 @@ mod checks;
 mod environment;
 mod rehearsal;
 mod resources;
+mod retention;
 mod warnings;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use actors::{HistorySettings, Storage};
+use actors::Storage;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use protocol::Profile;
@@ -28,6 +29,7 @@ use sdk::handler::task::{RawHandler, TaskHandler};
 use sdk::handler::task_logs;
 use security::TlsFiles;
 
+use self::retention::Retention;
 use crate::node::Node;
 use crate::tasks::registry::Registry;
 use crate::zookeeper::ZooKeeperPort;
@@ -90,8 +92,7 @@ pub struct Builder {
     http_socket: Option<PathBuf>,
     zookeeper: Option<ZooKeeperPort>,
     task_logs: task_logs::LogLimits,
-    history: HistorySettings,
-    result_retention: Duration,
+    retention: Retention,
     store: Option<String>,
     store_config: Option<PathBuf>,
     is_tracing: bool,
@@ -150,8 +151,7 @@ impl Builder {
             http_socket: None,
             zookeeper: None,
             task_logs: task_logs::LogLimits::default(),
-            history: HistorySettings::default(),
-            result_retention: RESULT_RETENTION,
+            retention: Retention::default(),
             store: None,
             store_config: None,
             is_tracing: false,
@@ -166,8 +166,7 @@ impl Builder {
         self
     }
 
-    /// Stores the node's data in this directory. The default is `tenure-data`. If you also call [`Builder::ephemeral`],
-    /// the later call wins.
+    /// Stores the node's data in this directory. The default is `tenure-data`.
     ///
     /// In all paths of the builder, a leading `~` stands for the home directory.
     pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
@@ -178,8 +177,7 @@ impl Builder {
     }
 
     /// Stores nothing on disk. After a restart, the node has a new identity. Data that only such nodes held is lost
-    /// when they stop. If this call follows [`Builder::data_dir`], the directory is ignored, and the node logs a
-    /// warning.
+    /// when they stop. If this call follows [`Builder::data_dir`], the node refuses to start.
     ///
     /// If all voters store their data on disk, an ephemeral node becomes a voter only if an operator promotes it by
     /// name.
@@ -458,18 +456,25 @@ impl Builder {
 
     /// Sets the retention period and the maximum size, in bytes, of this node's history of finished tasks. The defaults
     /// are 30 days and 1 GiB. If either value is zero, the node keeps no history, like an ephemeral node.
-    pub fn task_history(mut self, keep: Duration, bytes: u64) -> Self {
-        self.history = HistorySettings { keep, bytes, ..self.history };
+    pub fn task_history(self, keep: Duration, bytes: u64) -> Self {
+        self.task_history_if_set(Some(keep), Some(bytes))
+    }
+
+    /// Does the same as [`Self::task_history`], for the command line, on which each value may be missing.
+    #[doc(hidden)]
+    pub fn task_history_if_set(mut self, keep: Option<Duration>, bytes: Option<u64>) -> Self {
+        (self.retention.history, self.retention.history_bytes) = (keep, bytes);
         self
     }
 
     /// Sets the time after the end of a task for which its result and its steps stay readable, unless its submitter has
-    /// chosen a `keep` time. The default is seven days, and zero means that they are deleted at the end of the default
-    /// `keep` time. The limits of [`Self::task_history`] also apply.
+    /// chosen a `keep` time. Zero means that they are deleted at the end of the default `keep` time. The time must not
+    /// exceed that of [`Self::task_history`], whose size limit also applies. The default is seven days, or the cluster's
+    /// present setting if that is longer.
     ///
     /// The setting takes effect when a majority of the voters has it. It needs their data directories.
     pub fn result_retention(mut self, retention: Duration) -> Self {
-        self.result_retention = retention;
+        self.retention.results = Some(retention);
         self
     }
 
@@ -609,6 +614,3 @@ pub(crate) fn build() -> Build {
 /// little else.
 #[doc(hidden)]
 pub const SNAPSHOT_EVERY_MIN: u64 = 10;
-
-/// The default of [`Builder::result_retention`].
-pub(super) const RESULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);

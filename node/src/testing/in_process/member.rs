@@ -223,7 +223,8 @@ fn runtime_settings(
             mode: ArchiveMode::On,
             retention: RETENTION,
             bytes: HistorySettings::default().bytes,
-        },
+        }
+        .into(),
         history: HistorySettings::default(),
         cron: api::cron::next,
         compaction: Compaction::default(),
