@@ -339,7 +339,7 @@ pub(super) const NEWEST_FORMAT: u32 = of_version(Version::NEWEST);
 
 /// Returns the format of the data of a node whose cluster has this version.
 pub(super) const fn of_version(version: Version) -> u32 {
-    FORMAT + version.0 as u32 - Version::FIRST.0 as u32
+    FORMAT + version.0 as u32 - 1
 }
 
 const META: TableDefinition<'_, &'static str, &'static [u8]> = TableDefinition::new("meta");
