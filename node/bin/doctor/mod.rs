@@ -239,6 +239,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
+    use api::diagnostic::ErrorReason;
+
     use super::*;
 
     #[test]
@@ -251,7 +253,7 @@ mod tests {
         assert_eq!(level(&frozen, false), FindingLevel::Fault, "a program listens there");
         for protected in [
             Diagnostic::new(Code::Unauthorized, "a token is needed"),
-            Diagnostic::new(Code::Usage, "this address speaks only HTTPS"),
+            Diagnostic::new(Code::Usage, "this address speaks only HTTPS").because(ErrorReason::HttpsRequired),
         ] {
             assert_eq!([level(&protected, false), level(&protected, true)], [FindingLevel::Note, FindingLevel::Fault]);
         }

@@ -198,7 +198,7 @@ const METHODS: [&[u8; 4]; 7] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"P
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 3];
 
 /// The response to an HTTP request: a problem document, as the HTTP port sends them.
-const WRONG_PORT: &str = r#"{"type":"about:blank#usage","title":"Invalid request","status":421,"code":"usage","detail":"this is the port for links between Tenure nodes, not an HTTP port","hint":"use the HTTP address of the node: `--http`, by default 127.0.0.1:7480"}
+const WRONG_PORT: &str = r#"{"type":"about:blank#usage","title":"Invalid request","status":421,"code":"usage","reason":"link-port","detail":"this is the port for links between Tenure nodes, not an HTTP port","hint":"use the HTTP address of the node: `--http`, by default 127.0.0.1:7480"}
 "#;
 
 /// The maximum number of bytes that are read from an HTTP request.

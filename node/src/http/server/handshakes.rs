@@ -14,7 +14,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::{Code, Diagnostic, ErrorReason};
 use api::problem;
 use api::problem::ONLY_HTTPS;
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ impl TlsHandshakes {
         if first == TLS_HANDSHAKE {
             return self.https.accept(stream).await;
         }
-        let why = Diagnostic::new(Code::Usage, ONLY_HTTPS).hint(
+        let why = Diagnostic::new(Code::Usage, ONLY_HTTPS).because(ErrorReason::HttpsRequired).hint(
             "use an address that begins with `https://`, and trust the certificate that `tenure secret authority` \
              prints; on the node's machine, root and the node's user can also use `--node unix:PATH`, where PATH is \
              `http.sock` in the data directory or the value of `tenure node --http-socket`",

@@ -71,7 +71,7 @@ impl HttpRouter {
     async fn call(&self, state: &HttpState, mut request: Box<Request>) -> Result<Response, Diagnostic> {
         let (headers, body) = (take(request.headers_mut()), take(request.body_mut()));
         let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
-        let found = self.0.at(path).map_err(|_| Diagnostic::new(Code::NotFound, format!("no such path: {path}")))?;
+        let found = self.0.at(path).map_err(|_| not_found(path))?;
         let Some(target) = found.value.iter().find(|target| target.serves(method)) else {
             return Ok(not_allowed(method, path, found.value));
         };
@@ -108,6 +108,12 @@ impl RouteTarget {
     fn allowed(&self) -> &'static str {
         if self.method == Method::GET { "GET,HEAD" } else { self.method.as_str() }
     }
+}
+
+fn not_found(path: &str) -> Diagnostic {
+    let problem = Diagnostic::new(Code::NotFound, format!("no such path: {path}"));
+    let has_empty_segment = path.ends_with('/') || path.contains("//");
+    if has_empty_segment { problem.hint("a key or a name must not be empty") } else { problem }
 }
 
 fn not_allowed(method: &Method, path: &str, targets: &[RouteTarget]) -> Response {
