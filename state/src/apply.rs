@@ -261,7 +261,7 @@ impl State {
 
         // The limits here are for the arms about tasks. Primitives, shards, actors and counters compute their own.
         // `room` is the number of bytes that this operation may add.
-        let used_bytes = self.bytes();
+        let (used_bytes, rules) = (self.bytes(), self.rules());
         let (room, now) = (self.room_for_operation(operation, self.quota.left(used_bytes)).bytes, self.now());
         // `share` is the part of the quota that all tasks together may take. `pressure` is no limit: it holds the facts
         // that decide whether finished tasks must leave memory.
@@ -282,8 +282,8 @@ impl State {
                 self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
             }
             // The leader reports the date and lists the ticks itself, so only old logs have these two requests.
-            Operation::SetDate(_) if self.rules().dates_entries() => Ok(Answer::Ok),
-            Operation::Schedule(ScheduleOperation::Tick { .. }) if self.rules().dates_entries() => {
+            Operation::SetDate(_) if rules.dates_entries() => Ok(Answer::Ok),
+            Operation::Schedule(ScheduleOperation::Tick { .. }) if rules.dates_entries() => {
                 Err(CONFLICT_WITHOUT_REVISION)
             }
             Operation::Schedule(operation) => {
@@ -299,7 +299,7 @@ impl State {
             }
             Operation::Job(job, action) => {
                 // A job is also subject to the quota of its own name's prefix, `of_job`.
-                let tokens = (self.rules().checks_tokens_for_hooks()).then_some(&self.tokens);
+                let tokens = rules.checks_tokens_for_hooks().then_some(&self.tokens);
                 let allowance = Allowance { tokens, of_job: ceilings.ceiling_of(&job.name, &self.tasks), ..allowance };
                 self.tasks.change_job(job, action, allowance, step)
             }
@@ -498,8 +498,8 @@ impl State {
             }
             SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(&operation.set),
         };
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let members_max = self.rules().max_shard_members();
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let executed = self.rights.shards.execute(operation, (name_room.bytes, members_max), step);
         executed.map_err(|why| name_room.explain(why))
     }

@@ -477,9 +477,7 @@ numbered_in_old_form! {
         /// A task kind that fails on this worker and succeeds on others. The master adds this to the offer, so that
         /// every node can show it.
         pub failing: Option<Box<Failing>>,
-        /// The task kinds that have slots of their own. Such a pool of slots is a
-        /// [share](crate::migration::shares::Share), and each value has the number that identifies the share, and then its
-        /// number of slots.
+        /// The task kinds that had slots of their own in an old log: for each, the number of its pool and the slots.
         pub shares: BTreeMap<String, (u32, u32)>,
         /// The amounts that its attempts may take together.
         pub resources: Resources,

@@ -21,8 +21,8 @@
 //! Some records refer to earlier ones, so their order is fixed:
 //!
 //! 1. the head, with all counters and the digest;
-//! 2. the roster, the cluster version, the quota unless it is the standard one, the quotas of prefixes, and the
-//!    calendar unless it is empty;
+//! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, the quotas
+//!    of prefixes, and the calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and external workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records,
 //!    unmet needs, runners, reports, in-doubt marks and acknowledgements of tasks, spent keys, erased tasks, pins, the
@@ -123,7 +123,7 @@ impl State {
         let head = Head { time, revision, totals: tasks.totals(), digest: self.digest() };
         let before_tasks = [Item::Head(head), Item::Roster(roster)]
             .into_iter()
-            .chain((!is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
+            .chain((version != Version::default() && !is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
             .chain((quota != Quota::default() && !is_on(Bug::ForgetsQuota)).then_some(Item::Quota(quota)))
             .chain(self.prefix_quotas.items())
             .chain((!calendar.is_empty()).then_some(Item::Calendar(calendar)))
@@ -457,7 +457,7 @@ impl ImageRestorer {
             }
             Item::Version(version) => {
                 state.adopt(version);
-                version >= Version::default()
+                version > Version::default()
             }
             Item::Quota(quota) => {
                 state.quota = quota;

@@ -15,7 +15,7 @@ use crate::tasks::features::jobs::Job;
 use crate::tasks::features::reports::Notes;
 use crate::tasks::features::schedules::{RunSummary, ScheduleRecord};
 use crate::types::{ClusterTime, SessionId};
-use crate::version::{Build, Version};
+use crate::version::Build;
 use crate::waits;
 use crate::{
     Actors, Clients, Command, Failing, FailureNotice, Holding, JobRetry, JobSettings, JobView, Joins, Keys, MemberView,
@@ -149,8 +149,7 @@ pub fn check_forms(forms: &mut Forms) {
     crate::Idempotent::check_fields(forms);
     PrefixQuota::check_fields(forms);
     crate::archive::ArchiveStats::check_fields(forms);
-    let build = Build { speaks: Version(2), release: "0.2.0".into() };
-    forms.add(Build::LABEL, build.to_label().as_bytes());
+    Build::check_label(forms);
     let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };
     forms.add(Failing::LABEL, failing.to_label().as_bytes());
 }

@@ -107,9 +107,7 @@ pub use frozen::{Contents, FrozenId, FrozenState};
 pub use idempotency::{IDEMPOTENCY_RETENTION, Idempotent, IdempotentWrite, MAX_IDEMPOTENCY_BYTES};
 pub use image::{CHUNK_BYTES, ImageError, ImageRestorer, actors_in_chunk};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
-#[doc(hidden)]
-pub use migration as compat;
-pub use migration::{Agenda, Description, NextTick, NodeView, Offer};
+pub use migration::Offer;
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};
 pub use prefix_quotas::PrefixQuota;
@@ -140,8 +138,7 @@ pub use tasks::features::jobs::{
 pub use tasks::features::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::features::schedules::{
     DueDates, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule, ScheduleDefinition,
-    ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, ScheduleView, SkipReason, SkippingSchedule, Skips,
-    Timing,
+    ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, SkipReason, SkippingSchedule, Skips, Timing,
 };
 pub use tasks::features::uploads::{Announcement, Upload, UploadHash, UploadKey};
 pub use tasks::features::workflows::{
@@ -298,7 +295,6 @@ impl State {
             Query::OutsideWorkers { after, limit } => Answer::OutsideWorkers(self.outside_page(*after, *limit)),
             Query::OutsideAttempts(worker) => Answer::OutsideAttempts(self.outside_attempts(*worker)),
             Query::Checkpoint(task) => Answer::Value { found: self.checkpoint(*task), at: self.revision },
-            Query::Progress(tasks) => Answer::Progress(self.tasks.progress_of(tasks)),
             Query::Runners(task) => Answer::Runners(self.tasks.runners_of(*task)),
             Query::Sessions { after, limit } => {
                 let owned = |session| (self.keys.owned_by(session), self.rights.owned_by(session));
@@ -313,7 +309,6 @@ impl State {
                 self.tasks.find(&TaskSearch::new(filter.clone()), *range, *limit)
             }
             Query::SearchTasks { search, range, limit } => self.tasks.find(search, *range, *limit),
-            Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::UsedResources { after } => Answer::UsedResources(self.tasks.used_resources(*after)),
             Query::LaterDemands { prefix } => Answer::LaterDemands(self.tasks.later_demands(prefix)),
             Query::ResourceDemands { prefix } => Answer::ResourceDemands(self.tasks.resource_demands(prefix)),
@@ -340,24 +335,11 @@ impl State {
                 Answer::Roster(Box::new(RosterView { roster: self.roster.clone(), ..RosterView::default() }))
             }
             Query::Workers => Answer::Workers(self.joins.views()),
-            Query::Plan(task) => Answer::Plan(self.tasks.plan_of(*task)),
-            Query::Schedules { after, limit } => {
-                Answer::Schedules(self.schedules.views(&ScheduleRange::page(after.clone(), *limit)))
-            }
-            Query::Schedule(name) => Answer::Schedules(self.schedules.views(&ScheduleRange::Named(name.clone()))),
             Query::Kinds { after, limit } => Answer::Kinds(self.tasks.kinds(&self.pauses, after.as_deref(), *limit)),
             Query::Pauses => Answer::Pauses(self.pauses.view()),
-            Query::Agenda => {
-                let (has_dates, ticks) = (self.tasks.has_dates(), self.schedules.next_ticks());
-                Answer::Agenda(Agenda { has_dates, ticks })
-            }
             Query::Limits { after, limit } => Answer::Limits(self.tasks.limits(after.as_deref(), *limit, self.time)),
             Query::Limit(name) => Answer::Limits(self.tasks.limit(name, self.time).into_iter().collect()),
-            Query::LimitWait(task) => Answer::LimitWait(self.tasks.limit_wait(*task, self.time)),
             Query::Calendar => Answer::Calendar(Box::new(self.calendar.clone())),
-            Query::Skips(names) => Answer::Skips(names.iter().map(|name| self.schedules.skips(name)).collect()),
-            Query::Unmet(task) => Answer::Plan(self.tasks.unmet_of(*task)),
-            Query::Stopping(task) => Answer::Stopping(self.tasks.stopping_of(*task)),
             Query::Shards(query) => Answer::Shards(self.rights.shards.query(query)),
             Query::Actors(query) => Answer::Actors(self.query_actors(query)),
             Query::Counters { prefix, after, limit } => Answer::Counters(self.counters.page(prefix, after, *limit)),
@@ -385,6 +367,16 @@ impl State {
             Query::Version => Answer::Version(self.version),
             Query::Archive => Answer::Archive(Box::new(self.archive_stats())),
             Query::ArchiveFile { .. } => Answer::ArchiveFile(None),
+            Query::Retired1(never)
+            | Query::Retired2(never)
+            | Query::Retired3(never)
+            | Query::Retired4(never)
+            | Query::Retired5(never)
+            | Query::Retired6(never)
+            | Query::Retired7(never)
+            | Query::Retired8(never)
+            | Query::Retired9(never)
+            | Query::Retired10(never) => match *never {},
         }
     }
 

@@ -26,7 +26,6 @@ use super::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
 use super::nodes::NodeRun;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
-use crate::migration::Rules;
 use crate::profile::Profile;
 use crate::sorting::CollectTree as _;
 use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
@@ -94,14 +93,6 @@ impl Program {
         self.ttl.saturating_add(margin)
     }
 
-    /// Returns true if draining its node also drains this worker. Its attempts would otherwise be lost when the node
-    /// stops.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_drained_with_node(&self, version: Version) -> bool {
-        !self.can_move || !Rules::of(version).lets_workers_leave_drained_nodes()
-    }
-
     /// Refuses a description that exceeds a limit.
     pub(crate) fn check(&self) -> Result<(), Refused> {
         check_size(self.host.len(), MAX_KIND)
@@ -164,7 +155,9 @@ impl State {
 
     /// Returns true if an operator has drained this worker, or has drained its node and the worker cannot move.
     pub(super) fn is_drained(&self, run: &NodeRun) -> bool {
-        self.pauses.drains(run.node, run.outside.as_ref(), self.version)
+        let is_bound_to_node = !self.rules().lets_workers_leave_drained_nodes();
+        self.pauses.drains(run.node, run.outside.as_ref())
+            || (is_bound_to_node && self.pauses.is_drained(run.location()))
     }
 
     /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its external workers.

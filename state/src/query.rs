@@ -18,17 +18,13 @@ use super::{Answer, Refused, WorkerView};
 use crate::events::EventsAfter;
 use crate::task_history::HistorySearch;
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
-#[cfg(doc)]
-use crate::version::Version;
+use crate::wire::Retired;
 use crate::{
     ActorQuery, FrozenId, HeldQuery, JobQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, StepCursor,
     StepQuery, TaskFilter, TaskPart, TaskRange, TaskSearch, TokenHash, Watch,
 };
 
 /// A query of the replicated state.
-///
-/// Some variants are marked "Only for compatibility". Earlier releases send them, and this release sends them only from
-/// its `compat` modules, to a cluster of an older version. New code must not use them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {
     /// One task. Answered with [`Answer::Task`].
@@ -128,7 +124,7 @@ pub enum Query {
     },
     /// The number of cancelled tasks whose records still exist. Answered with [`Answer::Count`].
     Cancelled,
-    /// Tasks that meet conditions. Answered with [`Answer::Found`]. Since [`Version::V3`].
+    /// Tasks that meet conditions. Answered with [`Answer::Found`].
     FindTasks {
         /// The conditions.
         filter: TaskFilter,
@@ -137,135 +133,97 @@ pub enum Query {
         /// The greatest number of tasks in the answer.
         limit: u32,
     },
-    /// The quota, and how much of it is taken. Answered with [`Answer::Room`]. Since [`Version::V3`].
+    /// The quota, and how much of it is taken. Answered with [`Answer::Room`].
     Room,
     /// Freezes a copy of the whole state, so that the client can read it in chunks. A replica answers with
-    /// [`Answer::Frozen`]; the state cannot. Since [`Version::V3`].
+    /// [`Answer::Frozen`]; the state cannot.
     Freeze {
         /// A random number, which identifies the request if it is repeated.
         number: u64,
     },
-    /// One chunk of the image of a frozen state. The replica that holds it answers with [`Answer::FrozenChunk`]. Since
-    /// [`Version::V3`].
+    /// One chunk of the image of a frozen state. The replica that holds it answers with [`Answer::FrozenChunk`].
     FrozenChunk {
         /// The frozen state.
         of: FrozenId,
         /// The number of the chunk, counted from zero. It must be the chunk that was read last, or the next one.
         place: u32,
     },
-    /// The workers that have joined with a token. Answered with [`Answer::Workers`]. Since [`Version::V3`].
+    /// The workers that have joined with a token. Answered with [`Answer::Workers`].
     Workers,
-    /// Tokens of clients. Answered with [`Answer::Tokens`]. Since [`Version::V3`].
+    /// Tokens of clients. Answered with [`Answer::Tokens`].
     Tokens {
         /// Only the token with this hash, and only if it is valid. Without it, all tokens.
         with: Option<TokenHash>,
     },
-    /// The descriptions of these tasks. Answered with [`Answer::Descriptions`]. Since [`Version::V3`].
-    ///
-    /// Only for compatibility.
-    Describe {
-        /// The tasks.
-        tasks: Vec<TaskId>,
-        /// True if the descriptions should contain the inputs of the tasks.
-        with_input: bool,
-    },
-    /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::V3`].
-    ///
-    /// Only for compatibility.
-    Plan(TaskId),
-    /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end.
-    /// Since [`Version::V3`].
-    ///
-    /// Only for compatibility.
-    Schedules {
-        /// Only schedules after this name.
-        after: Option<String>,
-        /// The greatest number of schedules in the answer.
-        limit: u32,
-    },
-    /// The schedule with this name. Answered with [`Answer::Schedules`]. Since [`Version::V3`].
-    ///
-    /// Only for compatibility.
-    Schedule(String),
-    /// The next ticks of schedules, for the node that proposes them. Answered with [`Answer::Agenda`]. Since
-    /// [`Version::V3`].
-    ///
-    /// Only for compatibility.
-    Agenda,
+    #[doc(hidden)]
+    Retired1(Retired),
+    #[doc(hidden)]
+    Retired2(Retired),
+    #[doc(hidden)]
+    Retired3(Retired),
+    #[doc(hidden)]
+    Retired4(Retired),
+    #[doc(hidden)]
+    Retired5(Retired),
     /// Limits in the order of their names, also those that tasks name and that are not set. Answered with
-    /// [`Answer::Limits`], which is empty only at the end. Since [`Version::V3`].
+    /// [`Answer::Limits`], which is empty only at the end.
     Limits {
         /// Only limits after this name.
         after: Option<String>,
         /// The greatest number of limits in the answer.
         limit: u32,
     },
-    /// The limit with this name. Answered with [`Answer::Limits`]. Since [`Version::V3`].
+    /// The limit with this name. Answered with [`Answer::Limits`].
     Limit(String),
-    /// The limits for which a task waits. Answered with [`Answer::LimitWait`]. Since [`Version::V3`].
-    ///
-    /// Only for compatibility.
-    LimitWait(TaskId),
+    #[doc(hidden)]
+    Retired6(Retired),
     /// Kinds of task that have unfinished tasks or are paused, in the order of their names. Answered with
-    /// [`Answer::Kinds`], which is empty only at the end. Since [`Version::V3`].
+    /// [`Answer::Kinds`], which is empty only at the end.
     Kinds {
         /// Only kinds after this name.
         after: Option<String>,
         /// The greatest number of kinds in the answer.
         limit: u32,
     },
-    /// The kinds of task and the workers for which no attempts start. Answered with [`Answer::Pauses`]. Since
-    /// [`Version::V3`].
+    /// The kinds of task and the workers for which no attempts start. Answered with [`Answer::Pauses`].
     Pauses,
     /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it
-    /// does not store past changes. Since [`Version::V3`].
+    /// does not store past changes.
     Events(EventsAfter),
-    /// The first claims that wait for a primitive, in their order. Answered with [`Answer::Waiters`]. Since
-    /// [`Version::V3`].
+    /// The first claims that wait for a primitive, in their order. Answered with [`Answer::Waiters`].
     Waiters(RightId),
-    /// One path of the tree, which is the ZooKeeper-style view of the keys. Answered with [`Answer::Path`]. Since
-    /// [`Version::TREE`].
+    /// One path of the tree, which is the ZooKeeper-style view of the keys. Answered with [`Answer::Path`].
     Path(ReadPath),
-    /// The mapping from cluster times to wall-clock dates. Answered with [`Answer::Calendar`]. Since [`Version::V4`].
+    /// The mapping from cluster times to wall-clock dates. Answered with [`Answer::Calendar`].
     Calendar,
-    /// The skipped dates of the schedules with these names. Answered with [`Answer::Skips`]. Since [`Version::V4`].
-    ///
-    /// Only for compatibility.
-    Skips(Vec<String>),
-    /// The tasks that a dead task or a cancelled replay still waited for. Answered with [`Answer::Plan`]. Since
-    /// [`Version::V4`].
-    ///
-    /// Only for compatibility.
-    Unmet(TaskId),
-    /// The attempt of a task that has lost its grant and may still run. Answered with [`Answer::Stopping`]. Since
-    /// [`Version::V4`].
-    ///
-    /// Only for compatibility.
-    Stopping(TaskId),
-    /// The external workers that have got attempts of a task. Answered with [`Answer::Runners`]. Since [`Version::V4`].
+    #[doc(hidden)]
+    Retired7(Retired),
+    #[doc(hidden)]
+    Retired8(Retired),
+    #[doc(hidden)]
+    Retired9(Retired),
+    /// The external workers that have got attempts of a task. Answered with [`Answer::Runners`].
     Runners(TaskId),
-    /// External workers. Answered with [`Answer::OutsideWorkers`]. Since [`Version::V4`].
+    /// External workers. Answered with [`Answer::OutsideWorkers`].
     OutsideWorkers {
         /// Only workers with greater ids than this.
         after: NodeId,
         /// The greatest number of workers in the answer.
         limit: u32,
     },
-    /// The attempts of an external worker. Answered with [`Answer::OutsideAttempts`]. Since [`Version::V4`].
+    /// The attempts of an external worker. Answered with [`Answer::OutsideAttempts`].
     OutsideAttempts(NodeId),
-    /// The last checkpoint of a task. Answered with [`Answer::Value`]. Since [`Version::V4`].
+    /// The last checkpoint of a task. Answered with [`Answer::Value`].
     Checkpoint(TaskId),
-    /// The progress of these tasks. Answered with [`Answer::Progress`]. Since [`Version::V4`].
-    ///
-    /// Only for compatibility.
-    Progress(Vec<TaskId>),
-    /// Sets of shards. Answered with [`Answer::Shards`]. Since [`Version::V6`].
+    #[doc(hidden)]
+    Retired10(Retired),
+    /// Sets of shards. Answered with [`Answer::Shards`].
     Shards(ShardQuery),
-    /// Durable actors and singletons. Answered with [`Answer::Actors`]. Since [`Version::V6`].
+    /// Durable actors and singletons. Answered with [`Answer::Actors`].
     Actors(ActorQuery),
-    /// The version of the cluster. Answered with [`Answer::Version`] by every build that speaks [`Version::V6`].
+    /// The version of the cluster. Answered with [`Answer::Version`].
     Version,
-    /// Counters in the order of their names. Answered with [`Answer::Counters`]. Since [`Version::V7`].
+    /// Counters in the order of their names. Answered with [`Answer::Counters`].
     Counters {
         /// Only names that begin with this.
         prefix: String,
@@ -275,91 +233,88 @@ pub enum Query {
         limit: u32,
     },
     /// The facts from which a client finds work that may be stuck, such as waiting tasks that no worker can run.
-    /// Answered with [`Answer::Survey`]. Since [`Version::V7`].
+    /// Answered with [`Answer::Survey`].
     Survey {
         /// Only kinds and schedules whose names begin with this.
         prefix: String,
     },
-    /// The tasks that wait for an operator after a restore or a recovery. Since [`Version::V8`].
+    /// The tasks that wait for an operator after a restore or a recovery.
     Held(HeldQuery),
-    /// The bounds at which work is refused. Answered with [`Answer::Capacities`]. Since [`Version::V8`].
+    /// The bounds at which work is refused. Answered with [`Answer::Capacities`].
     Capacities,
     /// The nodes without the slots, kinds and attempts of their external workers. Answered with [`Answer::Nodes`].
-    /// Since [`Version::V8`].
     BareNodes,
-    /// Deadlocks, and shards that are not released. Answered with [`Answer::Stalls`]. Since [`Version::V8`].
+    /// Deadlocks, and shards that are not released. Answered with [`Answer::Stalls`].
     Stalls {
         /// Only kinds and sets whose names begin with this.
         prefix: String,
     },
-    /// All facts about these tasks, at one revision. Answered with [`Answer::Details`]. Since [`Version::V8`].
+    /// All facts about these tasks, at one revision. Answered with [`Answer::Details`].
     Details(Vec<TaskId>, TaskPart),
-    /// All facts about schedules. Answered with [`Answer::ScheduleDetails`]. Since [`Version::V8`].
+    /// All facts about schedules. Answered with [`Answer::ScheduleDetails`].
     ScheduleDetails(ScheduleRange),
-    /// The voters that have a session, without their attempts. Answered with [`Answer::Nodes`]. Since [`Version::V8`].
+    /// The voters that have a session, without their attempts. Answered with [`Answer::Nodes`].
     VoterNodes,
     /// One node or external worker that offers this kind. If there is none, a few with different other kinds. Answered
-    /// with [`Answer::Nodes`], without attempts. Since [`Version::V8`].
+    /// with [`Answer::Nodes`], without attempts.
     Offering(String),
-    /// The last successes and failures of schedules. Answered with [`Answer::ScheduleRuns`]. Since [`Version::V8`].
+    /// The last successes and failures of schedules. Answered with [`Answer::ScheduleRuns`].
     ScheduleRuns {
         /// Only schedules whose names begin with this.
         prefix: String,
     },
-    /// Jobs and their members. Answered with [`Answer::Jobs`]. Since [`Version::V8`].
+    /// Jobs and their members. Answered with [`Answer::Jobs`].
     Jobs(JobQuery),
-    /// Ended tasks, from the files of the asked node. Answered with [`Answer::TaskHistory`]. Since [`Version::V8`].
+    /// Ended tasks, from the files of the asked node. Answered with [`Answer::TaskHistory`].
     TaskHistory(Box<HistorySearch>),
-    /// The task with this idempotency key, if its record exists. Answered with [`Answer::Found`]. Since
-    /// [`Version::V8`].
+    /// The task with this idempotency key, if its record exists. Answered with [`Answer::Found`].
     TaskWithKey(String),
-    /// The resources that attempts hold. Answered with [`Answer::UsedResources`]. Since [`Version::V8`].
+    /// The resources that attempts hold. Answered with [`Answer::UsedResources`].
     UsedResources {
         /// Only workers whose sessions have greater ids than this.
         after: SessionId,
     },
-    /// The waiting tasks that ask for resources. Answered with [`Answer::ResourceDemands`]. Since [`Version::V8`].
+    /// The waiting tasks that ask for resources. Answered with [`Answer::ResourceDemands`].
     ResourceDemands {
         /// Only kinds whose names begin with this.
         prefix: String,
     },
-    /// The steps of a task. Answered with [`Answer::Steps`]. Since [`Version::V8`].
+    /// The steps of a task. Answered with [`Answer::Steps`].
     Steps(StepQuery),
-    /// The [summary](Self::Summary) with further counts. Answered with [`Answer::Totals`]. Since [`Version::V8`].
+    /// The [summary](Self::Summary) with further counts. Answered with [`Answer::Totals`].
     Totals,
     /// The task that was last submitted with this idempotency key, or its latest replay if it has one. Answered with
-    /// [`Answer::Found`]. If that task has no record, the answer has only its id, as `next`. Since [`Version::V9`].
+    /// [`Answer::Found`]. If that task has no record, the answer has only its id, as `next`.
     NewestWithKey(String),
-    /// The failed task that a hook reports. Answered with [`Answer::Details`]. Since [`Version::V9`].
+    /// The failed task that a hook reports. Answered with [`Answer::Details`].
     FailedTask {
         /// The task of the hook.
         hook: TaskId,
         /// The large part of the task, such as its input, that the answer should contain.
         part: TaskPart,
     },
-    /// The hooks of tasks that have failed themselves. Answered with [`Answer::FailedHooks`]. Since [`Version::V9`].
+    /// The hooks of tasks that have failed themselves. Answered with [`Answer::FailedHooks`].
     FailedHooks {
         /// The prefix of their kinds.
         prefix: String,
     },
     /// The reasons why these tasks wait, for at most [`MAX_TASKS`](crate::waits::TaskWait::MAX_TASKS) of them. The
     /// master answers with [`Answer::Waits`]. A stale read at another node knows less: it only compares the tasks with
-    /// the offers of the workers. Since [`Version::V9`].
+    /// the offers of the workers.
     Waits(Vec<TaskId>),
     /// The requirements that tasks which may not start yet will place on workers. Answered with
-    /// [`Answer::LaterDemands`]. Since [`Version::V9`].
+    /// [`Answer::LaterDemands`].
     LaterDemands {
         /// Only kinds whose names begin with this.
         prefix: String,
     },
-    /// The ids of the erased tasks, as a list of ranges that only grows. Answered with [`Answer::Erasures`]. Since
-    /// [`Version::V9`].
+    /// The ids of the erased tasks, as a list of ranges that only grows. Answered with [`Answer::Erasures`].
     Erasures {
         /// The number of ranges that the caller has read.
         after: u64,
     },
     /// Like `FindTasks`, with further conditions, such as the job, schedule or parent of a task. Answered with
-    /// [`Answer::Found`]. Since [`Version::V9`].
+    /// [`Answer::Found`].
     SearchTasks {
         /// The conditions.
         search: Box<TaskSearch>,
@@ -368,12 +323,12 @@ pub enum Query {
         /// The greatest number of tasks in the answer.
         limit: u32,
     },
-    /// The quotas of all prefixes. Answered with [`Answer::PrefixQuotas`]. Since [`Version::V9`].
+    /// The quotas of all prefixes. Answered with [`Answer::PrefixQuotas`].
     PrefixQuotas,
-    /// The size and the condition of the archive. Answered with [`Answer::Archive`]. Since [`Version::V10`].
+    /// The size and the condition of the archive. Answered with [`Answer::Archive`].
     Archive,
     /// A part of the first file of the archive from this bundle on, for a backup. A replica answers with
-    /// [`Answer::ArchiveFile`]. Since [`Version::V10`].
+    /// [`Answer::ArchiveFile`].
     ArchiveFile {
         /// The number of the bundle.
         bundle: u64,
@@ -381,17 +336,16 @@ pub enum Query {
         offset: u64,
     },
     /// The steps of a task that a worker has not read yet. The cursor says how far it has read. Answered with
-    /// [`Answer::NewSteps`]. Since [`Version::V10`].
+    /// [`Answer::NewSteps`].
     NewSteps(StepQuery, StepCursor),
     /// The tasks that have finished without receiving their signals. Answered with [`Answer::UndeliveredSignals`].
-    /// Since [`Version::V10`].
     UndeliveredSignals {
         /// Only kinds whose names begin with this.
         prefix: String,
     },
-    /// The uploads with these keys. Answered with [`Answer::Uploads`]. Since [`Version::V10`].
+    /// The uploads with these keys. Answered with [`Answer::Uploads`].
     Uploads(Vec<crate::UploadKey>),
-    /// One task with the remarks about its result. Answered with [`Answer::TaskOutcome`]. Since [`Version::V11`].
+    /// One task with the remarks about its result. Answered with [`Answer::TaskOutcome`].
     TaskOutcome {
         /// The task.
         task: TaskId,

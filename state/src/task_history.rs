@@ -49,29 +49,29 @@ numbered! {
         pub input: Bytes,
     } and {
         /// The schedule that has submitted it.
-        1, V8 => pub schedule: Option<String>,
+        1 => pub schedule: Option<String>,
         /// The name of its job, and its number there.
-        2, V8 => pub job: Option<(String, u64)>,
+        2 => pub job: Option<(String, u64)>,
         /// The exit code of its command.
-        3, V8 => pub exit_code: Option<i32>,
+        3 => pub exit_code: Option<i32>,
         /// The first 256 bytes of the reason why it failed or was cancelled.
-        4, V8 => pub message: String,
+        4 => pub message: String,
         /// The last 1,024 bytes of its error: of stderr, of a traceback, or of a long message.
-        5, V8 => pub error: String,
+        5 => pub error: String,
         /// The idempotency key of the original submission, unless a client has generated it at random.
-        6, V9 => pub key: Option<String>,
+        6 => pub key: Option<String>,
         /// The node that has the log of its last attempt.
-        7, V9 => pub node: Option<NodeId>,
+        7 => pub node: Option<NodeId>,
         /// The task of whose step it is a child.
-        8, V9 => pub parent: Option<TaskId>,
+        8 => pub parent: Option<TaskId>,
         /// True if its steps had children at its end.
-        9, V9 => pub has_children: bool,
+        9 => pub has_children: bool,
         /// The task whose failure it reports as a hook, or whose work it undoes.
-        10, V10 => pub cause: Option<TaskId>,
+        10 => pub cause: Option<TaskId>,
         /// The task that it replays.
-        11, V10 => pub replay_of: Option<TaskId>,
+        11 => pub replay_of: Option<TaskId>,
         /// The number of the input line from which it was made, if its job was created from lines of input.
-        15, V10 => pub line: Option<u64>,
+        15 => pub line: Option<u64>,
         /// True if a `keep` was chosen for it, for a task above it in its workflow, or for its job. The history then
         /// has neither its input nor its error, and its logs end with its record.
         16, V12 => pub has_chosen_keep: bool,
@@ -86,35 +86,35 @@ numbered! {
         pub limit: u32,
     } and {
         /// The [`HistoryPage::next`] of the previous page.
-        1, V8 => pub before: Option<u64>,
+        1 => pub before: Option<u64>,
         /// Only this task.
-        2, V8 => pub task: Option<TaskId>,
+        2 => pub task: Option<TaskId>,
         /// Only tasks of this job.
-        3, V8 => pub job: Option<String>,
+        3 => pub job: Option<String>,
         /// Only runs of this schedule.
-        4, V8 => pub schedule: Option<String>,
+        4 => pub schedule: Option<String>,
         /// Only tasks of this kind.
-        5, V8 => pub kind: Option<String>,
+        5 => pub kind: Option<String>,
         /// Only tasks whose kind begins with this.
-        6, V8 => pub prefix: String,
+        6 => pub prefix: String,
         /// Only tasks with one of these outcomes; an empty list means all.
-        7, V8 => pub stages: Vec<TaskStage>,
+        7 => pub stages: Vec<TaskStage>,
         /// Only tasks that ended at this date or later.
-        8, V8 => pub since: Option<UnixTime>,
+        8 => pub since: Option<UnixTime>,
         /// Only tasks that ended before this date.
-        9, V8 => pub until: Option<UnixTime>,
+        9 => pub until: Option<UnixTime>,
         /// Only tasks that were submitted with this idempotency key, and their replays.
-        10, V9 => pub key: Option<String>,
+        10 => pub key: Option<String>,
         /// Only tasks whose [`PastTask::input`] contains this text.
-        11, V9 => pub command: Option<String>,
+        11 => pub command: Option<String>,
         /// Only the children of this task's steps.
-        12, V9 => pub parent: Option<TaskId>,
+        12 => pub parent: Option<TaskId>,
         /// Only tasks that are not children of steps.
-        13, V9 => pub roots: bool,
+        13 => pub roots: bool,
         /// Only these tasks, at most 1,000; an empty set means all.
-        14, V10 => pub tasks: BTreeSet<TaskId>,
+        14 => pub tasks: BTreeSet<TaskId>,
         /// Only the children, hooks, undo tasks and replays of these tasks, at most 1,000; an empty set means all.
-        15, V10 => pub sources: BTreeSet<TaskId>,
+        15 => pub sources: BTreeSet<TaskId>,
     }
 }
 
@@ -130,7 +130,7 @@ numbered! {
         pub next: Option<u64>,
     } and {
         /// The node that has answered.
-        1, V8 => pub node: NodeId,
+        1 => pub node: NodeId,
     }
 }
 

@@ -26,13 +26,13 @@ numbered! {
         pub kind: String,
     } and {
         /// The reasons that apply whichever worker is chosen.
-        1, V9 => pub holds: Vec<TaskHold>,
+        1 => pub holds: Vec<TaskHold>,
         /// All workers by their reasons, as if the task had no hold.
-        2, V9 => pub workers: Vec<WorkerGroup>,
+        2 => pub workers: Vec<WorkerGroup>,
         /// True if the master has answered. Otherwise, only [`Unfit::check_without_master`] was applied.
-        3, V9 => pub is_from_master: bool,
+        3 => pub is_from_master: bool,
         /// The workers that have reserved resources for this task.
-        4, V9 => pub earmarked: Vec<NodeId>,
+        4 => pub earmarked: Vec<NodeId>,
     }
 }
 
@@ -44,7 +44,7 @@ numbered! {
         pub code: HoldCode,
     } and {
         /// The events that will end it.
-        1, V9 => pub end: WaitEnd,
+        1 => pub end: WaitEnd,
     }
 }
 
@@ -56,17 +56,17 @@ numbered! {
         pub unfit: Option<Unfit>,
     } and {
         /// The number of workers.
-        1, V9 => pub count: u32,
+        1 => pub count: u32,
         /// The first few of them. There are none for [`Unfit::KIND`], because those may belong to other teams.
-        2, V9 => pub examples: Vec<WorkerExample>,
+        2 => pub examples: Vec<WorkerExample>,
         /// The sum of their slots.
-        3, V9 => pub slots: u64,
+        3 => pub slots: u64,
         /// The labels of the task that all of them lack.
-        4, V9 => pub missing_labels: BTreeMap<String, String>,
+        4 => pub missing_labels: BTreeMap<String, String>,
         /// For each resource that the task asks for, the greatest amount that any of these workers has. For
         /// [`Unfit::IN_USE`], this is the free amount. For [`Unfit::PARENTS`], it is the amount that is not held by
         /// tasks that wait for their children. Otherwise it is the amount that the worker offers.
-        5, V9 => pub most: Resources,
+        5 => pub most: Resources,
     }
 }
 
@@ -80,10 +80,10 @@ numbered! {
         pub name: String,
     } and {
         /// The end of the reason at this worker.
-        1, V9 => pub end: WaitEnd,
+        1 => pub end: WaitEnd,
         /// The display names of the free GPUs that the task avoids. It is empty if the reason concerns the whole
         /// worker.
-        2, V9 => pub gpus: Vec<String>,
+        2 => pub gpus: Vec<String>,
     }
 }
 
@@ -93,11 +93,11 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct WaitEnd {} and {
         /// The time at which the reason lapses.
-        1, V9 => pub time: Option<ClusterTime>,
+        1 => pub time: Option<ClusterTime>,
         /// The first few tasks that are in the way.
-        2, V9 => pub tasks: Vec<Blocker>,
+        2 => pub tasks: Vec<Blocker>,
         /// The number of further such tasks, including those that the client may not see.
-        3, V9 => pub unnamed: u32,
+        3 => pub unnamed: u32,
     }
 }
 
@@ -111,7 +111,7 @@ numbered! {
         pub kind: String,
     } and {
         /// The end of the time limit of its attempt, counted from the grant.
-        1, V9 => pub ends_by: Option<ClusterTime>,
+        1 => pub ends_by: Option<ClusterTime>,
     }
 }
 

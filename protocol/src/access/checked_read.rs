@@ -153,7 +153,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         }
         // The following lists cannot be queried by prefix, so their pages are filtered.
         Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return request_full_page(limit),
-        Query::Schedules { after, limit } | Query::Limits { after, limit } | Query::Kinds { after, limit } => {
+        Query::Limits { after, limit } | Query::Kinds { after, limit } => {
             // These are sorted by name, so skip all names before the prefix.
             *after = after.take().max(Some(just_before(prefix)));
             return request_full_page(limit);
@@ -175,7 +175,6 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
 fn query_after(page: &Answer, prefix: &str) -> Option<Query> {
     let (after, limit) = (|last: &str| name_after(last, prefix), PAGE);
     Some(match page {
-        Answer::Schedules(page) => Query::Schedules { after: Some(after(&page.last()?.name)?), limit },
         Answer::Limits(page) => Query::Limits { after: Some(after(&page.last()?.name)?), limit },
         Answer::Kinds(page) => Query::Kinds { after: Some(after(&page.last()?.kind)?), limit },
         Answer::Rights(page) => Query::Rights { after: Some(right_after(&page.last()?.right, prefix)?), limit },
@@ -213,7 +212,6 @@ fn just_before(prefix: &str) -> String {
 /// Returns the number of rows in a page of one of the lists that `query_after` can continue, and zero otherwise.
 fn rows(page: &Answer) -> usize {
     match page {
-        Answer::Schedules(page) => page.len(),
         Answer::Limits(page) => page.len(),
         Answer::Kinds(page) => page.len(),
         Answer::Rights(page) => page.len(),
@@ -225,7 +223,6 @@ fn rows(page: &Answer) -> usize {
 /// Appends `page` to the `earlier` pages, and keeps the first `limit` rows.
 fn joined(earlier: Option<Answer>, mut page: Answer, limit: usize) -> Answer {
     match (earlier, &mut page) {
-        (Some(Answer::Schedules(earlier)), Answer::Schedules(rows)) => drop(rows.splice(..0, earlier)),
         (Some(Answer::Limits(earlier)), Answer::Limits(rows)) => drop(rows.splice(..0, earlier)),
         (Some(Answer::Kinds(earlier)), Answer::Kinds(rows)) => drop(rows.splice(..0, earlier)),
         (Some(Answer::Rights(earlier)), Answer::Rights(rows)) => drop(rows.splice(..0, earlier)),
@@ -233,7 +230,6 @@ fn joined(earlier: Option<Answer>, mut page: Answer, limit: usize) -> Answer {
         _ => {}
     }
     match &mut page {
-        Answer::Schedules(rows) => rows.truncate(limit),
         Answer::Limits(rows) => rows.truncate(limit),
         Answer::Kinds(rows) => rows.truncate(limit),
         Answer::Rights(rows) => rows.truncate(limit),

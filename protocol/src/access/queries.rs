@@ -19,10 +19,6 @@ impl Judge<'_> {
             Query::Task(task)
             | Query::Await(task)
             | Query::TaskOutcome { task, .. }
-            | Query::Plan(task)
-            | Query::LimitWait(task)
-            | Query::Unmet(task)
-            | Query::Stopping(task)
             | Query::Runners(task)
             | Query::Checkpoint(task) => self.task(Observer, *task),
             Query::Steps(query) | Query::NewSteps(query, _) => self.task(Observer, query.task),
@@ -30,7 +26,7 @@ impl Judge<'_> {
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(AccessScope::Everything, AccessScope::Name))
             }
-            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable | TaskPart::Row) => {
+            Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable | TaskPart::Row) => {
                 self.tasks(Observer, tasks)
             }
             // A search by parent needs no check of that parent: the client finds only its own tasks, and may see their
@@ -47,22 +43,24 @@ impl Judge<'_> {
             Query::Uploads(_) => self.need(ClientRole::Submitter, AccessScope::Everything),
             // The node that runs the hook asks this.
             Query::FailedTask { .. } => self.need(ClientRole::Submitter, AccessScope::Everything),
-            Query::Describe { tasks, with_input } => {
-                self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
-            }
+            Query::Retired1(never)
+            | Query::Retired2(never)
+            | Query::Retired3(never)
+            | Query::Retired4(never)
+            | Query::Retired5(never)
+            | Query::Retired6(never)
+            | Query::Retired7(never)
+            | Query::Retired8(never)
+            | Query::Retired9(never)
+            | Query::Retired10(never) => match *never {},
             Query::Get(key) => self.need(Observer, AccessScope::Key(key)),
             Query::Path(read) => {
                 self.caller(&read.caller)?;
                 self.need(Observer, AccessScope::Key(&read.key))
             }
             Query::ScheduleDetails(ScheduleRange::Named(name) | ScheduleRange::Page { prefix: name, .. })
-            | Query::Schedule(name)
             | Query::Limit(name) => self.need(Observer, AccessScope::Name(name)),
-            Query::Skips(names) => {
-                self.need(Observer, AccessScope::Common)?;
-                names.iter().try_for_each(|name| self.need(Observer, AccessScope::Name(name)))
-            }
-            Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
+            Query::Limits { .. } | Query::Kinds { .. } => {
                 self.need(Observer, AccessScope::Everything)
             }
             Query::List(list) => self.need(Observer, AccessScope::Name(&list.prefix)),

@@ -245,9 +245,9 @@ impl Master {
     /// dispatched after the welcome.
     pub(super) fn dispatch(&mut self, task: TaskId, effects: &mut Effects) {
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
-        let Some(worker) = self.workers.get(&grant.node).filter(|it| it.may_dispatch_under(grant.session)) else {
+        if !self.workers.get(&grant.node).is_some_and(|it| it.may_dispatch_under(grant.session)) {
             return;
-        };
+        }
         let is_taken_back = self.releases.get(&(task, grant.fence)).is_some();
         if is_taken_back || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
             return;
@@ -264,7 +264,7 @@ impl Master {
             once_key: spec.once_key.clone(),
         };
         // `migration::dispatched` returns the options of the task, even if an old record has them in its labels.
-        let message = match migration::dispatched(record, &worker.offer) {
+        let message = match migration::dispatched(record) {
             options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: dispatched_grant },
             options => ToWorker::DispatchWith { epoch: self.epoch, grant: dispatched_grant, options },
         };

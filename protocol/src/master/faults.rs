@@ -352,7 +352,7 @@ fn key_of(requirements: &Requirements) -> WorkKey<'_> {
 fn key_of_task(task: &LiveTask) -> WorkKey<'_> {
     // The children of a step form a job, too, but are grouped like tasks without a job.
     let job = task.options.job().filter(|_| !task.options.is_child()).map(|job| job.id);
-    let tenant = task.options.tenant().or_else(|| task.spec.tenant());
+    let tenant = task.options.tenant().or_else(|| crate::state::migration::labelled_tenant(&task.spec));
     key(&task.spec.kind, job, task.options.submitter().unwrap_or_default(), tenant.unwrap_or_default())
 }
 

@@ -35,7 +35,6 @@ use super::resources::{Earmarks, ResourceForecast, WaitingTask};
 use super::worker_state::WorkerState;
 use crate::state::{Pauses, Resources};
 use crate::types::{ClusterTime, NodeId, TaskId};
-use crate::version::Version;
 
 /// All workers that the master knows. It can be read like a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -135,8 +134,7 @@ impl WorkerTable {
     /// leave. A worker's `location` is its own node, or for an external worker the node that represents it.
     pub(super) fn is_drained(&self, node: NodeId, worker: &WorkerState) -> bool {
         // Only an external worker has a `program`, and only some of these can move to another node.
-        let can_leave_node =
-            || worker.program.as_ref().is_some_and(|program| !program.is_drained_with_node(Version::NEWEST));
+        let can_leave_node = || worker.program.as_ref().is_some_and(|program| program.can_move);
         self.pauses.is_drained(node) || (self.pauses.is_drained(worker.location(node)) && !can_leave_node())
     }
 

@@ -17,7 +17,6 @@ use crate::client::Origin;
 use crate::state::bounds::{COMMAND_BYTES, max_command};
 use crate::state::{Command, DueDates, MasterCommand};
 use crate::types::{NodeId, Seq, SessionId};
-use crate::version::Version;
 use crate::wire::{self, WireError};
 
 /// A request that waits for a response.
@@ -102,7 +101,7 @@ impl CommandBatch {
     pub(super) fn push(&mut self, command: Command, waiter: Option<WaitingRequest>) -> Result<(), NotAdded> {
         let size = size_of(&command);
         let limit = match &command {
-            Command::Client { operation, .. } => max_command(operation, Version::NEWEST),
+            Command::Client { operation, .. } => max_command(operation),
             _ => wire::MAX_COMMAND,
         };
         if size > limit {

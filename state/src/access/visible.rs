@@ -22,8 +22,8 @@ use std::collections::BTreeSet;
 use super::{Access, ClientRole};
 use crate::task_history::PastTask;
 use crate::{
-    Answer, Deadlock, DeadlockCause, Description, JobAnswer, JobView, LimitWait, MemberView, ScheduleView, StepRecord,
-    TaskDefinition, TaskDetails, TaskLimits, TaskView, WorkerOffer,
+    Answer, Deadlock, DeadlockCause, JobAnswer, JobView, LimitWait, MemberView, StepRecord, TaskDefinition,
+    TaskDetails, TaskLimits, TaskView, WorkerOffer,
 };
 
 impl Access {
@@ -55,13 +55,7 @@ impl Access {
                     details.edition = details.edition.filter(|_| details.schedule == unfiltered);
                 }
             }
-            Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
-            Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
             Answer::Stalls(stalls) => stalls.deadlocks.iter_mut().for_each(|found| self.hide_in_deadlock(found)),
-            Answer::Schedules(schedules) => {
-                schedules.retain(|view| self.covers(&view.name));
-                schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
-            }
             Answer::Waits(waits) => {
                 waits.retain(|wait| self.covers(&wait.kind));
                 waits.iter_mut().for_each(|wait| wait.hide_blockers(|kind| self.covers(kind)));
@@ -74,7 +68,6 @@ impl Access {
                 page.tasks.retain(|task| self.covers(&task.kind));
                 page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
             }
-            Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
             // The quota of `photos/` also applies to a client with the prefix `photos/raw/`, so it stays visible.
             Answer::PrefixQuotas(all) => all.retain(|it| self.covers(&it.prefix) || self.prefix.starts_with(&it.prefix)),
             Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
@@ -101,7 +94,6 @@ impl Access {
             | Answer::TreeChanged(_)
             | Answer::Path(_)
             | Answer::Tokens(_)
-            | Answer::Progress(_)
             | Answer::Runners(_)
             | Answer::Replayed(_)
             | Answer::Shards(_)
@@ -119,11 +111,16 @@ impl Access {
             | Answer::Registered(_)
             | Answer::Renewed { .. }
             | Answer::Submitted(_)
-            | Answer::Plan(_)
+            | Answer::Retired1(_)
+            | Answer::Retired2(_)
+            | Answer::Retired3(_)
+            | Answer::Retired4(_)
+            | Answer::Retired5(_)
+            | Answer::Retired6(_)
+            | Answer::Retired7(_)
+            | Answer::Retired8(_)
             | Answer::Calendar(_)
             | Answer::Version(_)
-            | Answer::Skips(_)
-            | Answer::Stopping(_)
             | Answer::OutsideAttempts(_)
             | Answer::Purged { .. }
             | Answer::Erased(_)
@@ -226,14 +223,6 @@ impl Access {
         job.settings.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
     }
 
-    fn hide_in_description(&self, found: &mut Option<Description>) {
-        found.take_if(|found| !self.covers(&found.spec.kind));
-        if let Some(found) = found {
-            self.hide_once_key(&mut found.spec.once_key);
-            self.hide_in_limits(&mut found.limits);
-        }
-    }
-
     fn hide_in_past_task(&self, task: &mut PastTask) {
         self.hide_once_key(&mut task.key);
         task.job.iter_mut().map(|(name, _)| name).chain(&mut task.schedule).for_each(|name| self.hide(name));
@@ -248,14 +237,6 @@ impl Access {
         {
             self.hide(name);
         }
-    }
-
-    fn hide_in_schedule(&self, view: &mut ScheduleView) {
-        if !self.covers(&view.schedule.task.kind) {
-            view.schedule.task.payload.clear();
-        }
-        self.hide(&mut view.schedule.task.kind);
-        self.hide_in_limits(&mut view.schedule.limits);
     }
 
     fn hide_in_limits(&self, TaskLimits { names, one_per }: &mut TaskLimits) {
@@ -295,7 +276,6 @@ fn clear_inputs(answer: &mut Answer) {
     match answer {
         Answer::TaskHistory(page) => page.tasks.iter_mut().for_each(|task| task.input.clear()),
         Answer::Details(found) => found.iter_mut().flatten().for_each(|task| task.input_start = None),
-        Answer::Schedules(views) => views.iter_mut().for_each(|view| view.schedule.task.payload.clear()),
         Answer::ScheduleDetails(found) => {
             for details in found {
                 // The edition is a fingerprint of the schedule, and would confirm a guess of the input.

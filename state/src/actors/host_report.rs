@@ -143,19 +143,6 @@ impl HostWork {
             Self::Begin | Self::Take(_) | Self::Reply(..) | Self::Release(_) => None,
         }
     }
-
-    /// Returns true if this content has a variant that clusters before version 8 do not know.
-    pub(super) fn needs_version_8(&self) -> bool {
-        let is_rejection = |result: &TurnResult| matches!(result, Err(ActorFailure::Rejected { .. }));
-        match self {
-            Self::Begin | Self::Take(_) => false,
-            Self::Reply(_, result) => is_rejection(result),
-            Self::Turns(turns) => {
-                turns.results.iter().any(is_rejection) || turns.effects.iter().any(TurnEffect::is_wait)
-            }
-            Self::TurnsUnder(..) | Self::Release(_) => true,
-        }
-    }
 }
 
 impl Turns {

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::HostReport;
 use crate::bounds::check_key;
 use crate::types::{MessageId, SessionId};
-use crate::version::Version;
 #[cfg(doc)]
 use crate::{ActorAnswer, Answer};
 use crate::{Refused, SetId, SetPurpose, shard_of};
@@ -130,25 +129,7 @@ impl ActorId {
     }
 }
 
-impl ActorAction {
-    /// The first cluster version with [`Self::SendEach`].
-    pub const SEND_EACH_SINCE: Version = Version::V8;
-}
-
 impl ActorOperation {
-    /// Returns the first cluster version that has this operation.
-    #[must_use]
-    pub fn since(&self) -> Version {
-        match &self.action {
-            ActorAction::SendEach { .. } => ActorAction::SEND_EACH_SINCE,
-            // Sharded actors use a set of shards with the purpose `Application`.
-            ActorAction::NoteStart { .. } if self.kind.purpose == SetPurpose::Application => Version::V11,
-            ActorAction::NoteStart { .. } => Version::V8,
-            ActorAction::Report { reports, .. } if reports.iter().any(|it| it.work.needs_version_8()) => Version::V8,
-            _ => Version::V6,
-        }
-    }
-
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         let content = match &self.action {

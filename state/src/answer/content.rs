@@ -7,17 +7,16 @@ use crate::archive::{ArchiveStats, FilePart};
 use crate::erasure::{Erased, Erasures};
 use crate::events::EventPage;
 use crate::task_history::HistoryPage;
-use crate::types::{Attempt, ClaimId, Revision, SessionId};
+use crate::types::{ClaimId, Revision, SessionId};
 use crate::version::Version;
 use crate::waits::TaskWait;
 use crate::{
-    ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
-    Counted, DeadLetter, Description, FailedHooks, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage,
-    KindView, LaterDemands, LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView,
-    PlanView, PrefixQuota, Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey,
-    Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage,
-    StepRecord, StoppingAttempt, Submitted, Survey, TaskDetails, TaskOutcome, TaskView, TokenView, Transacted,
-    TreeResults, Value,
+    ActorAnswer, ActorKindView, ActorLine, ActorView, Calendar, Capacity, Changes, ClaimState, Claimed, Counted,
+    DeadLetter, FailedHooks, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage, KindView, LaterDemands,
+    LimitView, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView, PrefixQuota, ReplyState,
+    ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner, ScheduleDetails, Sent, SessionView,
+    SetLine, ShardAnswer, ShardSet, Stalls, StepPage, StepRecord, Submitted, Survey, TaskDetails, TaskOutcome,
+    TaskView, TokenView, Transacted, TreeResults, Value,
 };
 
 /// An answer that does not fit its request. The cluster is newer than the client, or there is a bug.
@@ -56,9 +55,6 @@ contents! {
     TaskView: Answer::Task(task) => *task,
     TaskOutcome: Answer::TaskOutcome(outcome) => *outcome,
     Vec<TaskView>: Answer::Tasks(tasks) => tasks,
-    Vec<Option<Description>>: Answer::Descriptions(descriptions) => descriptions,
-    Option<PlanView>: Answer::Plan(plan) => plan,
-    Vec<ScheduleView>: Answer::Schedules(schedules) => schedules,
     Vec<FailedHooks>: Answer::FailedHooks(kinds) => kinds,
     Vec<TaskWait>: Answer::Waits(waits) => waits,
     RunSurvey: Answer::ScheduleRuns(survey) => survey,
@@ -72,9 +68,7 @@ contents! {
     crate::NewSteps: Answer::NewSteps(new) => *new,
     Vec<crate::UndeliveredSignals>: Answer::UndeliveredSignals(kinds) => kinds,
     Vec<Option<crate::Upload>>: Answer::Uploads(uploads) => uploads,
-    Agenda: Answer::Agenda(agenda) => agenda,
     Vec<LimitView>: Answer::Limits(limits) => limits,
-    Option<LimitWait>: Answer::LimitWait(wait) => wait,
     Vec<KindView>: Answer::Kinds(kinds) => kinds,
     PauseView: Answer::Pauses(pauses) => pauses,
     HistoryPage: Answer::TaskHistory(page) => *page,
@@ -90,10 +84,7 @@ contents! {
     Vec<ScheduleDetails>: Answer::ScheduleDetails(schedules) => schedules,
     Vec<Option<TaskDetails>>: Answer::Details(details) => details,
     Calendar: Answer::Calendar(calendar) => *calendar,
-    Vec<Skips>: Answer::Skips(skips) => skips,
-    Option<StoppingAttempt>: Answer::Stopping(stopping) => stopping,
     Vec<(u32, Runner)>: Answer::Runners(runners) => runners,
-    Vec<(Attempt, Progress)>: Answer::Progress(progress) => progress,
     OutsidePage: Answer::OutsideWorkers(page) => page,
     Option<OutsideAttempts>: Answer::OutsideAttempts(attempts) => attempts,
 

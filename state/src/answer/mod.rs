@@ -22,16 +22,16 @@ use crate::archive::{ArchiveStats, FilePart};
 use crate::erasure::{Erased, Erasures};
 use crate::events::EventPage;
 use crate::task_history::HistoryPage;
-use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::types::{ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
 use crate::waits::TaskWait;
+use crate::wire::Retired;
 use crate::{
-    ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
-    FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, NewSteps, OutsideAttempts,
-    OutsidePage, PathView, PauseView, PlanView, Progress, ResourceDemands, Resources, RightLine, RightView, Roster,
-    RunSurvey, Runner, ScheduleDetails, ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StepPage, StepRecord,
-    StoppingAttempt, Submitted, Survey, TaskDetails, TaskOutcome, TaskView, TokenView, Transacted, TreeResults,
-    UndeliveredSignals, Value,
+    ActorAnswer, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, FrozenState, JobAnswer,
+    JoinedWorker, KeyPage, KindView, LimitView, NewSteps, OutsideAttempts, OutsidePage, PathView, PauseView,
+    ResourceDemands, Resources, RightLine, RightView, Roster, RunSurvey, Runner, ScheduleDetails, SessionView,
+    ShardAnswer, Stalls, StepPage, StepRecord, Submitted, Survey, TaskDetails, TaskOutcome, TaskView, TokenView,
+    Transacted, TreeResults, UndeliveredSignals, Value,
 };
 
 /// The answer to an operation or a query.
@@ -130,19 +130,18 @@ pub enum Answer {
     Workers(Vec<JoinedWorker>),
     /// Tokens of clients, in the order of their names.
     Tokens(Vec<TokenView>),
-    /// The descriptions of the first tasks of the query, in its order: fewer than all if they are large, but at least
-    /// one. `None` means that the task has no record.
-    Descriptions(Vec<Option<Description>>),
-    /// The plan of a task. `None` if the task has none, or if it has ended.
-    Plan(Option<PlanView>),
-    /// Some schedules.
-    Schedules(Vec<ScheduleView>),
-    /// The next ticks of schedules, for the node that proposes them in cluster version 3.
-    Agenda(Agenda),
+    #[doc(hidden)]
+    Retired1(Retired),
+    #[doc(hidden)]
+    Retired2(Retired),
+    #[doc(hidden)]
+    Retired3(Retired),
+    #[doc(hidden)]
+    Retired4(Retired),
     /// Some limits.
     Limits(Vec<LimitView>),
-    /// The limits for which a task waits. `None` if it does not wait for any, or waits for something else first.
-    LimitWait(Option<LimitWait>),
+    #[doc(hidden)]
+    Retired5(Retired),
     /// Some kinds of task.
     Kinds(Vec<KindView>),
     /// The kinds of task and the workers for which no attempts start.
@@ -159,18 +158,18 @@ pub enum Answer {
     Path(Box<PathView>),
     /// The mapping from cluster times to wall-clock dates.
     Calendar(Box<Calendar>),
-    /// The skipped dates of schedules, in the order of the query.
-    Skips(Vec<Skips>),
-    /// The stopping attempt of a task, if it has one.
-    Stopping(Option<StoppingAttempt>),
+    #[doc(hidden)]
+    Retired6(Retired),
+    #[doc(hidden)]
+    Retired7(Retired),
     /// The external workers of a task, by the numbers of their attempts.
     Runners(Vec<(u32, Runner)>),
     /// Some external workers.
     OutsideWorkers(OutsidePage),
     /// The attempts of an external worker. `None` if it has no session.
     OutsideAttempts(Option<OutsideAttempts>),
-    /// The live attempts of some tasks that have reported their progress.
-    Progress(Vec<(Attempt, Progress)>),
+    #[doc(hidden)]
+    Retired8(Retired),
     /// An answer about shards.
     Shards(ShardAnswer),
     /// An answer about actors.

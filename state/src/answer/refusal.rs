@@ -22,19 +22,19 @@ numbered! {
         pub code: RefusalCode,
     } and {
         /// The number of a numbered field that the cluster does not know.
-        1, V8 => pub field: u16,
+        1 => pub field: u16,
         /// The number of a member of a job, or a count that the code describes.
-        4, V8 => pub number: u64,
+        4 => pub number: u64,
         /// The quota that the request needs, in bytes.
-        5, V8 => pub quota: u64,
+        5 => pub quota: u64,
         /// The name of a method of an actor.
-        6, V9 => pub method: String,
+        6 => pub method: String,
         /// A prefix that has a quota.
-        7, V9 => pub prefix: String,
+        7 => pub prefix: String,
         /// The quota of that prefix, in bytes.
-        8, V9 => pub prefix_quota: u64,
+        8 => pub prefix_quota: u64,
         /// The name of a job.
-        15, V10 => pub job: String,
+        15 => pub job: String,
     }
 }
 

@@ -14,7 +14,8 @@
 //!
 //! # Invariants
 //!
-//! * Every variant of every enum in a checked type has a sample, whose name ends with this variant.
+//! * Every variant of every enum in a checked type has a sample, whose name ends with this variant. A
+//!   [retired](wire::Retired) variant has none.
 //! * `TENURE_BLESS=1` adds lines to the file. It never changes or removes one.
 
 use std::cell::RefCell;
@@ -195,7 +196,8 @@ impl Sample {
         if self.inside == self.name {
             self.chosen.push((kind, variants, index));
         }
-        self.enums.extend((0..).zip(names).map(|(index, name)| (name, (kind, variants, index))));
+        let in_use = (0..).zip(names).filter(|&(index, _): &(usize, _)| !variants[index].starts_with("Retired"));
+        self.enums.extend(in_use.map(|(index, name)| (name, (kind, variants, index))));
         index
     }
 

@@ -4,8 +4,8 @@
 //! version of the cluster. It rises by one when every node *speaks* the next version, which means that its build
 //! supports it. Until then, each node writes and sends only encodings that the oldest build understands.
 //!
-//! The comments on the versions below only list the features that each one has introduced. The modules of these
-//! features explain them.
+//! The versions up to the [floor](Version::FLOOR) are in `migration`. The functions `since` return the floor for each
+//! of their forms. They name every variant, so that a new one must choose its version.
 //!
 //! # Invariants
 //!
@@ -16,66 +16,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::Numbered as _;
-use crate::wire;
-use crate::{
-    AttemptReport, Command, MasterCommand, Operation, Outcome, Query, ScheduleOperation, ShardAction, ShardOperation,
-    TaskPart, TaskSpec,
-};
+use crate::{Command, Operation, Query, ScheduleOperation};
 
 /// The version of a cluster, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version(pub u16);
 
 impl Version {
-    /// The version of release 0.1.0.
-    pub const FIRST: Self = Self(1);
-
-    /// The first version in which the backlog of tasks may take most of the quota, and operators can set the quota,
-    /// remove waiting tasks together, replay and remove dead ones, make backups, create tokens for clients, and admit
-    /// workers with join tokens. Tasks can wait for a time, for other tasks or for a limit, and schedules submit them.
-    /// Attempts have undo records. Kinds of task can be paused, and workers drained. Tasks have tenants, which take
-    /// turns. Ended tasks and the idempotency keys of counters leave space for other data.
-    pub const V3: Self = Self(3);
-
-    /// The first version in which keys can be used as a ZooKeeper-style tree.
-    pub const TREE: Self = Self(3);
-
-    /// The first version in which each entry has the date, and the state decides about the dates of schedules. Permits
-    /// wait until an attempt has stopped, tenants take turns under a limit, and checkpoints are checked by their
-    /// fencing token. External workers have sessions of their own, and tasks have typed options.
-    pub const V4: Self = Self(4);
-
-    /// The first version in which the tree takes large transactions, values and sessions. Tasks keep the state of their
-    /// trace, and all nodes know the home directories of commands.
-    pub const V5: Self = Self(5);
-
-    /// The first version with shards, singletons and durable actors.
-    pub const V6: Self = Self(6);
-
-    /// The first version in which schedules remember their last skip, and clients can list counters and ask for work
-    /// that may be stuck (`Query::Survey`).
-    pub const V7: Self = Self(7);
-
-    /// The first version in which a restore or a recovery holds back the tasks that run at most once. Attempts report
-    /// their waits and warnings, and revoked shards have a time. Records that later releases may extend have numbered
-    /// fields. Actors have holdovers, answers, rejections and policies for retries, and a replayed message keeps its
-    /// id.
-    pub const V8: Self = Self(8);
-
-    /// The first version in which a replay keeps the decisions of its original, a task whose steps were undone does not
-    /// pass their idempotency keys on to a later task, and a restore holds back the irreversible parts of workflows.
-    /// Workflows have several concurrent waits, queued signals, restarts and remedies.
-    pub const V9: Self = Self(9);
-
-    /// The first version in which finished tasks move to the archive. Steps end in a stored order, signals start
-    /// tasks, and a replay keeps the steps before the first undone one.
-    pub const V10: Self = Self(10);
-
-    /// The first version in which an attempt that was lost with a disconnected worker does not count against its task.
-    /// Waits can give their signals back, and a replay continues the children of its original. The holder of a shard
-    /// can take further fencing tokens under its grant.
-    pub const V11: Self = Self(11);
-
     /// The version of release 0.12.0.
     pub const V12: Self = Self(12);
 
@@ -91,19 +38,6 @@ impl Version {
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
-
-    /// Returns the size of the largest command in this version, in bytes. The tree has
-    /// [its own limits](crate::bounds::TreeLimits).
-    #[must_use]
-    pub fn max_command(self) -> usize {
-        if self == Self::FIRST { wire::MAX_VALUE + 64 * 1024 } else { wire::MAX_COMMAND }
-    }
-}
-
-impl Default for Version {
-    fn default() -> Self {
-        Self::FIRST
-    }
 }
 
 impl std::fmt::Display for Version {
@@ -113,92 +47,80 @@ impl std::fmt::Display for Version {
 }
 
 impl Command {
-    /// Returns the first cluster version in which this command may be in the log.
+    /// Returns the first cluster version in which this command may be proposed.
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
             Self::Raise { version } => *version,
             Self::Client { operation, .. } => operation.since(),
-            Self::Date(_)
-            | Self::Ticks(_)
-            | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. }) => Version::V4,
-            Self::Master(MasterCommand::Finish { outcome: Outcome::Suspended(suspension), .. }) => suspension.since(),
-            Self::Master(MasterCommand::AssignGpus { .. } | MasterCommand::PassOver { .. }) => Version::V9,
-            Self::Archive(_)
-            | Self::Master(MasterCommand::Finish {
-                outcome: Outcome::Declined { .. } | Outcome::Faulted { .. }, ..
-            }) => Version::V10,
-            Self::Master(MasterCommand::Excuse { .. }) => Version::V11,
-            Self::RegisterWorker { .. } => Version::V3,
-            Self::Register { .. } | Self::Renew { .. } | Self::Heard { .. } | Self::Expire { .. } | Self::Master(_) => {
-                Version::FIRST
-            }
+            Self::Register { .. }
+            | Self::Renew { .. }
+            | Self::Heard { .. }
+            | Self::Expire { .. }
+            | Self::Master(..)
+            | Self::RegisterWorker { .. }
+            | Self::Date(..)
+            | Self::Ticks(..)
+            | Self::Archive(..) => Version::FLOOR,
         }
     }
 }
 
 impl Operation {
-    /// Returns the first cluster version that has this operation.
+    /// Returns the first cluster version that accepts this operation.
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
-            Self::DecideHeld(..)
-            | Self::Acknowledge(_)
-            | Self::DeclareDefaults(..)
-            | Self::Report {
-                report:
-                    AttemptReport::Awaits(_)
-                    | AttemptReport::Warning(_)
-                    | AttemptReport::Output(_)
-                    | AttemptReport::RetryAfter(_),
-                ..
-            } => Version::V8,
-            Self::Replay(replay) => replay.fields_since().max(Version::V9),
-            Self::Erase(_) | Self::SetPrefixQuota { .. } | Self::Remedy { .. } => Version::V9,
-            Self::RemoveArchived(_) | Self::SignalWithStart(_) | Self::Announce(_) => Version::V10,
-            Self::Idempotent(request) => request.fields_since().max(Version::V11),
-            Self::Withdraw { .. } => Version::V11,
+            Self::Replay(replay) => replay.fields_since(),
+            Self::Idempotent(request) => request.fields_since(),
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
-            Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
-            Self::Schedule(ScheduleOperation::Replace { schedule, .. }) => schedule.fields_since().max(Version::V9),
-            Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
+            Self::AddUndo { by, .. } => by.options.fields_since(),
+            Self::Schedule(
+                ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
+            ) => {
                 let tasks = schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]);
-                tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since().max(Version::V8), Ord::max)
+                tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since(), Ord::max)
             }
-            Self::Shards(ShardOperation { action: ShardAction::NextToken(_), .. }) => Version::V11,
-            Self::Shards(_) => Version::V6,
-            Self::Actors(operation) => operation.since(),
-            Self::SubmitWith { options, .. } => options.values().map(|it| it.since()).fold(Version::V4, Ord::max),
-            Self::Report { .. } | Self::RemoveEnded(_) => Version::V4,
-            Self::Purge(_)
-            | Self::SetQuota(_)
-            | Self::CreateJoinToken(_)
-            | Self::Join(_)
-            | Self::Token(_)
-            | Self::ForgetTasks(_)
-            | Self::SubmitPlanned { .. }
-            | Self::SetDate(_)
-            | Self::Schedule(_)
-            | Self::Undo { .. }
-            | Self::Limit(_)
-            | Self::Pause(_) => Version::V3,
-            // A node of an earlier release would close the link that brings it a larger message.
-            Self::Tree(operation) if operation.size() > wire::MAX_COMMAND => Version::V5,
-            Self::Tree(_) => Version::TREE,
-            // An older master would look for a worker with the label that stores the tenant or the trace.
-            Self::Submit(tasks) if tasks.iter().any(TaskSpec::has_encoded_labels) => Version::V3,
-            Self::Submit(_)
+            Self::SubmitWith { options, .. } => options.values().map(|it| it.since()).fold(Version::FLOOR, Ord::max),
+            Self::Submit(..)
             | Self::Cancel { .. }
-            | Self::Put(_)
-            | Self::Delete(_)
-            | Self::Transact(_)
+            | Self::Put(..)
+            | Self::Delete(..)
+            | Self::Transact(..)
             | Self::Close
-            | Self::OpenSession(_)
+            | Self::OpenSession(..)
             | Self::EndSession { .. }
-            | Self::Right(_)
-            | Self::Counter(_)
-            | Self::Roster(_) => Version::FIRST,
+            | Self::Right(..)
+            | Self::Counter(..)
+            | Self::Roster(..)
+            | Self::Purge(..)
+            | Self::SetQuota(..)
+            | Self::CreateJoinToken(..)
+            | Self::Join(..)
+            | Self::Token(..)
+            | Self::ForgetTasks(..)
+            | Self::SubmitPlanned { .. }
+            | Self::SetDate(..)
+            | Self::Schedule(..)
+            | Self::Undo { .. }
+            | Self::Limit(..)
+            | Self::Pause(..)
+            | Self::Tree(..)
+            | Self::Report { .. }
+            | Self::RemoveEnded(..)
+            | Self::Shards(..)
+            | Self::Actors(..)
+            | Self::DecideHeld(..)
+            | Self::Acknowledge(..)
+            | Self::DeclareDefaults(..)
+            | Self::Erase(..)
+            | Self::Remedy { .. }
+            | Self::SetPrefixQuota { .. }
+            | Self::RemoveArchived(..)
+            | Self::SignalWithStart(..)
+            | Self::Announce(..)
+            | Self::Withdraw { .. } => Version::FLOOR,
         }
     }
 }
@@ -208,73 +130,14 @@ impl Query {
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
-            Self::TaskOutcome { .. } => Version::V11,
-            Self::TaskHistory(search) => search.fields_since().max(Version::V8),
-            Self::Archive
-            | Self::ArchiveFile { .. }
-            | Self::Uploads(_)
-            | Self::NewSteps(..)
-            | Self::UndeliveredSignals { .. } => Version::V10,
-            Self::SearchTasks { search, .. } => search.fields_since().max(Version::V9),
-            Self::NewestWithKey(_)
-            | Self::Details(_, TaskPart::Row)
-            | Self::FailedTask { .. }
-            | Self::FailedHooks { .. }
-            | Self::Waits(_)
-            | Self::Erasures { .. }
-            | Self::PrefixQuotas
-            | Self::LaterDemands { .. } => Version::V9,
-            Self::Held(_)
-            | Self::Capacities
-            | Self::UsedResources { .. }
-            | Self::ResourceDemands { .. }
-            | Self::Jobs(_)
-            | Self::Steps(_)
-            | Self::Totals
-            | Self::BareNodes
-            | Self::VoterNodes
-            | Self::Offering(_)
-            | Self::ScheduleRuns { .. }
-            | Self::TaskWithKey(_)
-            | Self::Stalls { .. }
-            | Self::Details(..)
-            | Self::ScheduleDetails(_) => Version::V8,
-            Self::Counters { .. } | Self::Survey { .. } => Version::V7,
-            Self::Shards(_) | Self::Actors(_) | Self::Version => Version::V6,
-            Self::Calendar
-            | Self::Skips(_)
-            | Self::Unmet(_)
-            | Self::Stopping(_)
-            | Self::Runners(_)
-            | Self::OutsideWorkers { .. }
-            | Self::OutsideAttempts(_)
-            | Self::Checkpoint(_)
-            | Self::Progress(_) => Version::V4,
-            Self::Path(_) => Version::TREE,
-            Self::FindTasks { .. }
-            | Self::Room
-            | Self::Freeze { .. }
-            | Self::FrozenChunk { .. }
-            | Self::Workers
-            | Self::Tokens { .. }
-            | Self::Describe { .. }
-            | Self::Plan(_)
-            | Self::Schedules { .. }
-            | Self::Schedule(_)
-            | Self::Agenda
-            | Self::Limits { .. }
-            | Self::Limit(_)
-            | Self::LimitWait(_)
-            | Self::Kinds { .. }
-            | Self::Pauses
-            | Self::Events(_)
-            | Self::Waiters(_) => Version::V3,
-            Self::Task(_)
-            | Self::Await(_)
+            Self::TaskHistory(search) => search.fields_since(),
+            Self::SearchTasks { search, .. } => search.fields_since(),
+            Self::Task(..)
+            | Self::Await(..)
             | Self::Tasks { .. }
-            | Self::Get(_)
-            | Self::List(_)
-            | Self::Watch(_)
+            | Self::Get(..)
+            | Self::List(..)
+            | Self::Watch(..)
             | Self::Nodes
             | Self::Sessions { .. }
             | Self::Summary
@@ -282,13 +145,74 @@ impl Query {
             | Self::AwaitRight { .. }
             | Self::AwaitClaim { .. }
             | Self::AwaitEnd { .. }
-            | Self::Counter(_)
+            | Self::Counter(..)
             | Self::Roster
             | Self::Rights { .. }
             | Self::AwaitNodes { .. }
             | Self::NewestTasks { .. }
             | Self::Claim { .. }
-            | Self::Cancelled => Version::FIRST,
+            | Self::Cancelled
+            | Self::FindTasks { .. }
+            | Self::Room
+            | Self::Freeze { .. }
+            | Self::FrozenChunk { .. }
+            | Self::Workers
+            | Self::Tokens { .. }
+            | Self::Limits { .. }
+            | Self::Limit(..)
+            | Self::Kinds { .. }
+            | Self::Pauses
+            | Self::Events(..)
+            | Self::Waiters(..)
+            | Self::Path(..)
+            | Self::Calendar
+            | Self::Runners(..)
+            | Self::OutsideWorkers { .. }
+            | Self::OutsideAttempts(..)
+            | Self::Checkpoint(..)
+            | Self::Shards(..)
+            | Self::Actors(..)
+            | Self::Version
+            | Self::Counters { .. }
+            | Self::Survey { .. }
+            | Self::Held(..)
+            | Self::Capacities
+            | Self::BareNodes
+            | Self::Stalls { .. }
+            | Self::Details(..)
+            | Self::ScheduleDetails(..)
+            | Self::VoterNodes
+            | Self::Offering(..)
+            | Self::ScheduleRuns { .. }
+            | Self::Jobs(..)
+            | Self::TaskWithKey(..)
+            | Self::UsedResources { .. }
+            | Self::ResourceDemands { .. }
+            | Self::Steps(..)
+            | Self::Totals
+            | Self::NewestWithKey(..)
+            | Self::FailedTask { .. }
+            | Self::FailedHooks { .. }
+            | Self::Waits(..)
+            | Self::LaterDemands { .. }
+            | Self::Erasures { .. }
+            | Self::PrefixQuotas
+            | Self::Archive
+            | Self::ArchiveFile { .. }
+            | Self::NewSteps(..)
+            | Self::UndeliveredSignals { .. }
+            | Self::Uploads(..)
+            | Self::TaskOutcome { .. } => Version::FLOOR,
+            Self::Retired1(never)
+            | Self::Retired2(never)
+            | Self::Retired3(never)
+            | Self::Retired4(never)
+            | Self::Retired5(never)
+            | Self::Retired6(never)
+            | Self::Retired7(never)
+            | Self::Retired8(never)
+            | Self::Retired9(never)
+            | Self::Retired10(never) => match *never {},
         }
     }
 }

@@ -19,6 +19,11 @@ use bincode::error::EncodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// The content of a variant that no supported release sends. The variant stays, because the variants after it are
+/// encoded by their positions, but it can be neither constructed nor decoded. Its name begins with `Retired`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+pub enum Retired {}
+
 /// An error of [`encode`] or [`decode`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {

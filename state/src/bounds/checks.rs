@@ -12,13 +12,12 @@ use std::time::Duration;
 use super::{
     COMMAND_BYTES, MAX_ACCESS_BYTES, MAX_ACTOR_VALUE, MAX_ANSWER, MAX_BATCH, MAX_FORGOTTEN, MAX_IMPORTED_PARENTS,
     MAX_KEEP, MAX_KEY, MAX_KIND, MAX_KINDS, MAX_LABELS, MAX_OWNED, MAX_PAGE, MAX_PATH, MAX_RENEWED, MAX_SPAN,
-    MAX_STEPS, MAX_TASK_LIMITS, MAX_TRANSACTION_READ, MAX_TREE_STEPS, MAX_TTL, TreeLimits,
+    MAX_STEPS, MAX_TASK_LIMITS, MAX_TRANSACTION_READ, MAX_TREE_STEPS, MAX_TTL,
 };
 use crate::numbered::Numbered as _;
 use crate::text::{MAX_REFUSAL, abridged};
-use crate::version::Version;
 use crate::waits::TaskWait;
-use crate::wire::MAX_VALUE;
+use crate::wire::{MAX_COMMAND, MAX_TREE_COMMAND, MAX_VALUE};
 use crate::{
     Delivery, MAX_TICKS, Operation, Query, Refused, ScheduleOperation, TaskSpec, TaskStage, TreeOperation, WorkerOffer,
 };
@@ -79,14 +78,14 @@ pub fn check_tasks(tasks: &[TaskSpec]) -> Result<(), Refused> {
     tasks.iter().try_for_each(check_spec)
 }
 
-/// Returns the number of these tasks, counted from the first, that fit into one submission in this cluster version. It
-/// is at least one if there are any tasks.
+/// Returns the number of these tasks, counted from the first, that fit into one submission. It is at least one if there
+/// are any tasks.
 #[must_use]
-pub fn fitting(tasks: &[TaskSpec], version: Version) -> usize {
+pub fn fitting(tasks: &[TaskSpec]) -> usize {
     let mut bytes = COMMAND_BYTES;
     let fits = |task: &&TaskSpec| {
         bytes += task.size();
-        bytes <= version.max_command()
+        bytes <= MAX_COMMAND
     };
     let count = tasks.iter().take(MAX_BATCH).take_while(fits).count();
     // A first task that is too large still counts, so that a caller that splits a list always makes progress.
@@ -99,13 +98,13 @@ pub fn fitting(tasks: &[TaskSpec], version: Version) -> usize {
 ///
 /// [`Refused::TooLarge`], or [`Refused::Invalid`] for a key that cannot be imported.
 pub fn check_operation(operation: &Operation) -> Result<(), Refused> {
-    check_size(operation.size() + COMMAND_BYTES, max_command(operation, Version::NEWEST))?;
+    check_size(operation.size() + COMMAND_BYTES, max_command(operation))?;
     check_parts(operation)
 }
 
 /// Returns the greatest size of a command with this operation, in bytes.
-pub fn max_command(operation: &Operation, version: Version) -> usize {
-    if matches!(operation, Operation::Tree(_)) { TreeLimits::of(version).command } else { version.max_command() }
+pub fn max_command(operation: &Operation) -> usize {
+    if matches!(operation, Operation::Tree(_)) { MAX_TREE_COMMAND } else { MAX_COMMAND }
 }
 
 /// Refuses an operation with a list that is too long. These lists need their own check, because the state would quote
@@ -220,8 +219,8 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::LaterDemands { prefix }
         | Query::FailedHooks { prefix }
         | Query::ScheduleRuns { prefix } => check_size(prefix.len(), MAX_KEY),
-        Query::Schedule(name) | Query::Limit(name) | Query::Offering(name) => check_size(name.len(), MAX_KIND),
-        Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
+        Query::Limit(name) | Query::Offering(name) => check_size(name.len(), MAX_KIND),
+        Query::Limits { after, .. } | Query::Kinds { after, .. } => {
             check_size(after.as_ref().map_or(0, String::len), MAX_KIND)
         }
         Query::Right { right, .. }
@@ -233,12 +232,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Shards(query) => query.check(),
         Query::Actors(query) => query.check(),
         Query::AwaitEnd { claims, .. } => check_claims(claims.len()),
-        Query::Skips(names) => {
-            check_size(names.len(), MAX_PAGE).and(names.iter().try_for_each(|name| check_size(name.len(), MAX_KIND)))
-        }
-        Query::Describe { tasks, .. } | Query::Progress(tasks) | Query::Details(tasks, _) => {
-            check_size(tasks.len(), MAX_PAGE)
-        }
+        Query::Details(tasks, _) => check_size(tasks.len(), MAX_PAGE),
         Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
             .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
         Query::Task(_)
@@ -246,12 +240,10 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Version
         | Query::FailedTask { .. }
         | Query::Erasures { .. }
-        | Query::Unmet(_)
         | Query::Checkpoint(_)
         | Query::Runners(_)
         | Query::OutsideWorkers { .. }
         | Query::OutsideAttempts(_)
-        | Query::Stopping(_)
         | Query::Await(_)
         | Query::TaskOutcome { .. }
         | Query::Tasks { .. }
@@ -272,13 +264,20 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::FrozenChunk { .. }
         | Query::Workers
         | Query::Tokens { .. }
-        | Query::Plan(_)
-        | Query::LimitWait(_)
-        | Query::Agenda
         | Query::Pauses
         | Query::Roster
         | Query::Archive
         | Query::ArchiveFile { .. } => Ok(()),
+        Query::Retired1(never)
+        | Query::Retired2(never)
+        | Query::Retired3(never)
+        | Query::Retired4(never)
+        | Query::Retired5(never)
+        | Query::Retired6(never)
+        | Query::Retired7(never)
+        | Query::Retired8(never)
+        | Query::Retired9(never)
+        | Query::Retired10(never) => match *never {},
     }
 }
 

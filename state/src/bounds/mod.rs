@@ -35,8 +35,7 @@ pub use super::tasks::features::workflows::bounds::{
 };
 use crate::migration::Rules;
 use crate::types::Revision;
-use crate::version::Version;
-use crate::wire::{MAX_COMMAND, MAX_MESSAGE, MAX_TREE_COMMAND, MAX_TREE_VALUE, MAX_VALUE};
+use crate::wire::{MAX_MESSAGE, MAX_TREE_VALUE, MAX_VALUE};
 
 /// The greatest number of requests in flight per client session.
 pub const WINDOW: u64 = 512;
@@ -268,10 +267,7 @@ pub(super) const MAX_SPAN: Duration = MAX_KEEP;
 
 /// The limits of the tree in one cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TreeLimits {
-    /// The greatest size of a command, in bytes.
-    pub command: usize,
+pub(crate) struct TreeLimits {
     /// The greatest size of a value, in bytes.
     pub value: usize,
     /// The greatest number of keys that one session can own, and the greatest total length of their names.
@@ -280,12 +276,11 @@ pub struct TreeLimits {
 
 impl TreeLimits {
     /// Returns the limits of a version. They never fall.
-    #[must_use]
-    pub fn of(version: Version) -> Self {
-        if !Rules::of(version).has_large_trees() {
-            Self { command: MAX_COMMAND, value: MAX_VALUE, owned: (16_384, 1024 * 1024) }
+    pub(crate) fn of(rules: Rules) -> Self {
+        if rules.has_large_trees() {
+            Self { value: MAX_TREE_VALUE, owned: (131_072, 32 * 1024 * 1024) }
         } else {
-            Self { command: MAX_TREE_COMMAND, value: MAX_TREE_VALUE, owned: (131_072, 32 * 1024 * 1024) }
+            Self { value: MAX_VALUE, owned: (16_384, 1024 * 1024) }
         }
     }
 }

@@ -20,7 +20,7 @@ numbered! {
         pub count: u64,
     } and {
         /// The named tasks that have not ended, or whose records are still needed.
-        1, V9 => pub kept: Vec<TaskId>,
+        1 => pub kept: Vec<TaskId>,
     }
 }
 
@@ -32,7 +32,7 @@ numbered! {
         pub time: ClusterTime,
     } and {
         /// The first and the last id of at most 1,000 further ranges. Empty at the end of the list.
-        1, V9 => pub ranges: Vec<(TaskId, TaskId)>,
+        1 => pub ranges: Vec<(TaskId, TaskId)>,
     }
 }
 

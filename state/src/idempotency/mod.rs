@@ -53,7 +53,7 @@ numbered! {
     } and {
         /// A revision that the cluster had reached before the first try. With it, the write is refused with
         /// [`Refused::Compacted`] if its key may have been forgotten. Without it, the write is then executed again.
-        1, V11 => pub since: Option<Revision>,
+        1 => pub since: Option<Revision>,
     }
 }
 

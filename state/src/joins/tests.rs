@@ -55,21 +55,21 @@ fn absent_workers_give_way_to_new_ones_and_a_removed_one_stays_out() {
 /// Admits a worker while no worker has a session.
 fn admit_numbered(joins: &mut Joins, number: u64, time: ClusterTime) {
     let (token, now) = (numbered_token(number), Calendar::default().now(time));
-    joins.create(token, now, Version::V8).unwrap();
+    joins.create(token, now, Rules::of(Version::NEWEST)).unwrap();
     let join =
         Join { node: NodeId(number), key: WorkerKey([1; 32]), name: String::new(), token: Some(token.hash), at: 5 };
-    joins.admit(&join, now, Version::V8, |_| false).unwrap();
+    joins.admit(&join, now, Rules::of(Version::NEWEST), |_| false).unwrap();
 }
 
 #[test]
 fn a_worker_that_has_served_a_day_outlasts_a_weekend_of_short_lived_ones() {
     let (mut joins, mut time) = (Joins::default(), ClusterTime(0) + Duration::from_secs(8 * 3600));
     admit_numbered(&mut joins, 1, ClusterTime(0));
-    joins.note_absence(NodeId(1), time, Version::V8);
+    joins.note_absence(NodeId(1), time, Rules::of(Version::NEWEST));
     for number in 2..8_000 {
         admit_numbered(&mut joins, number, time);
         time = time + Duration::from_secs(30);
-        joins.note_absence(NodeId(number), time, Version::V8);
+        joins.note_absence(NodeId(number), time, Rules::of(Version::NEWEST));
         while joins.forget_one(time) {}
     }
     assert!(joins.has(NodeId(1)) && !joins.has(NodeId(2)));
@@ -81,7 +81,7 @@ fn a_worker_that_has_just_joined_does_not_give_way_to_the_next_one() {
     let (mut joins, evening) = (Joins::default(), ClusterTime(0) + Duration::from_secs(8 * 3600));
     let most = bounds::MAX_WORKERS as u64;
     (1..=most).for_each(|number| admit_numbered(&mut joins, number, ClusterTime(0)));
-    (1..=most).for_each(|number| joins.note_absence(NodeId(number), evening, Version::V8));
+    (1..=most).for_each(|number| joins.note_absence(NodeId(number), evening, Rules::of(Version::NEWEST)));
     admit_numbered(&mut joins, most + 1, evening);
     admit_numbered(&mut joins, most + 2, evening);
     assert!(joins.has(NodeId(most + 1)) && !joins.has(NodeId(2)));

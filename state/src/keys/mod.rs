@@ -234,7 +234,7 @@ impl Keys {
             let has_valid_life = !matches!(attributes.life, Life::Idle(ttl) if ttl > MAX_IDLE);
             self.has_tree() && key.len() <= MAX_PATH && attributes.access.size() <= MAX_ACCESS_BYTES && has_valid_life
         };
-        let limits = TreeLimits::of(Version::NEWEST);
+        let limits = TreeLimits::of(Rules::of(Version::NEWEST));
         let is_sound = attributes.as_ref().map_or_else(|| check_key(&key).is_ok(), are_valid_attributes)
             && value.value.len() <= limits.value
             && value.created <= value.modified

@@ -3,8 +3,8 @@
 //!
 //! For example, version 3 has no field for the tenant of a task, so a client adds the label `tenure.tenant` to
 //! `TaskSpec::needs`, the labels that a worker must have. Version 4 has typed fields for such facts ([`Options`],
-//! `reports`). `recorded` fills these fields when a task arrives in the old forms, and `write_labels` converts in the
-//! other direction, for an old cluster. The functions after them build and parse the single forms.
+//! `reports`). `recorded` fills these fields when a task arrives in the old forms. The functions after it build and
+//! parse the single forms.
 //!
 //! | fact | place | form |
 //! |---|---|---|
@@ -20,46 +20,27 @@
 //!
 //! # Invariants
 //!
-//! * Only this module parses these forms. They are stored, and other releases read them, so they never change.
+//! * Only this module parses these forms. They are stored, so they never change.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::Rules;
-use crate::bounds::MAX_LABELS;
 use crate::tasks::definition::once_keys::{OVERLAP, REPLAY, SCHEDULE};
 use crate::types::{SessionId, TaskId};
-use crate::version::Version;
-use crate::{LiveTask, Options, PackedOptions, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView, WorkerOffer};
+use crate::{LiveTask, Options, PackedOptions, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView};
 
 impl TaskSpec {
-    /// The name of the label that stores the tenant, because the encoding of this type never changes.
-    pub const TENANT: &str = "tenure.tenant";
-
-    /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
-    pub const TRACE: &str = "tenure.trace";
-
-    /// Returns the tenant of the task, if it has one. At equal priority, the tenant with the smallest share of the
-    /// cluster goes first.
-    #[must_use]
-    pub fn tenant(&self) -> Option<&str> {
-        self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())
-    }
-
-    /// Sets the tenant of the task. An empty string removes it.
-    pub fn set_tenant(&mut self, tenant: impl Into<String>) {
-        let tenant = tenant.into();
-        if tenant.is_empty() {
-            self.needs.remove(Self::TENANT);
-        } else {
-            self.needs.insert(Self::TENANT.to_owned(), tenant);
-        }
-    }
-
     /// Returns true if a label stores the tenant or the trace.
     pub(crate) fn has_encoded_labels(&self) -> bool {
-        self.needs.contains_key(Self::TENANT) || self.needs.contains_key(Self::TRACE)
+        self.needs.contains_key(TENANT_LABEL) || self.needs.contains_key(TRACE_LABEL)
     }
+}
+
+/// Returns the tenant that a task has in a label.
+#[must_use]
+pub fn labelled_tenant(task: &TaskSpec) -> Option<&str> {
+    task.needs.get(TENANT_LABEL).map(String::as_str).filter(|tenant| !tenant.is_empty())
 }
 
 impl TaskDefinition {
@@ -82,9 +63,9 @@ impl TaskDefinition {
 
     /// Moves the tenant and the trace from the labels to the options.
     pub(crate) fn lifted(mut self) -> Self {
-        let tenant = self.spec.needs.remove(TaskSpec::TENANT).filter(|tenant| !tenant.is_empty());
+        let tenant = self.spec.needs.remove(TENANT_LABEL).filter(|tenant| !tenant.is_empty());
         self.options.tenant = self.options.tenant.or(tenant);
-        self.options.trace = self.options.trace.or(self.spec.needs.remove(TaskSpec::TRACE));
+        self.options.trace = self.options.trace.or(self.spec.needs.remove(TRACE_LABEL));
         self
     }
 }
@@ -102,8 +83,8 @@ impl TaskView {
 fn options_in(task: &TaskSpec) -> Options {
     let key = task.once_key.as_deref();
     Options {
-        tenant: task.tenant().map(str::to_owned),
-        trace: task.needs.get(TaskSpec::TRACE).cloned(),
+        tenant: labelled_tenant(task).map(str::to_owned),
+        trace: task.needs.get(TRACE_LABEL).cloned(),
         attached_to: key.and_then(attached_to),
         replay_of: replayed_task(&task.kind, key),
         ..Options::new()
@@ -137,37 +118,19 @@ pub(crate) fn recorded<'a>(
 /// Returns the options that the master sends to a worker together with an attempt.
 ///
 /// A task that was recorded in version 3 has its tenant and its trace in labels, and labels are not sent to the worker.
-/// So they are converted to options here, but only for a worker whose build supports cluster version 8.
-pub fn dispatched(task: &LiveTask, worker: &WorkerOffer) -> PackedOptions {
-    if task.spec.has_encoded_labels() && worker.speaks() >= Version::V8 {
+/// So they are converted to options here.
+pub fn dispatched(task: &LiveTask) -> PackedOptions {
+    if task.spec.has_encoded_labels() {
         task.options.clone().or(options_in(&task.spec).into())
     } else {
         task.options.clone()
     }
 }
 
-/// Moves options to the labels of a task. Returns false if an option fits into neither the labels nor the idempotency
-/// key.
-pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
-    if let Some(tenant) = options.tenant.take() {
-        task.set_tenant(tenant);
-    }
-    // The trace is dropped if the task already has the maximum number of labels.
-    if let Some(trace) = options.trace.take().filter(|_| task.needs.len() < MAX_LABELS) {
-        task.needs.insert(TaskSpec::TRACE.to_owned(), trace);
-    }
-    // The session and the replayed task have no label. They are removed here if the idempotency key encodes them.
-    let implied = options_in(task);
-    options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
-    options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
-    // No option may be left, except for those whose loss changes nothing about the task in an old cluster.
-    options.essential() == Options::new()
-}
-
 /// Splits the labels of a task into those that a worker must have and the tenant, which may be empty.
 pub(crate) fn split_labels(mut labels: BTreeMap<String, String>) -> (BTreeMap<String, String>, String) {
-    labels.remove(TaskSpec::TRACE);
-    let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
+    labels.remove(TRACE_LABEL);
+    let tenant = labels.remove(TENANT_LABEL).unwrap_or_default();
     (labels, tenant)
 }
 
@@ -201,18 +164,6 @@ pub fn schedule_of(once_key: &str) -> Option<&str> {
     date.parse::<u64>().is_ok().then_some(name)
 }
 
-/// Returns the key that holds the progress of a task.
-#[must_use]
-pub fn progress_key(task: TaskId) -> String {
-    format!("{PROGRESS}{task}")
-}
-
-/// Returns the task whose progress a key holds. `None` for any other key.
-#[must_use]
-pub fn task_of_progress(key: &str) -> Option<TaskId> {
-    key.strip_prefix(PROGRESS)?.strip_prefix('t')?.parse().ok().map(TaskId)
-}
-
 /// Returns the key that holds the checkpoint of a task.
 #[must_use]
 pub fn checkpoint_key(task: TaskId) -> String {
@@ -232,11 +183,17 @@ pub fn output_key(task: TaskId) -> String {
     format!("{OUTPUTS}{task}")
 }
 
+/// The label with the tenant of a task.
+pub const TENANT_LABEL: &str = "tenure.tenant";
+
+/// The label with the trace of a submission, as the header `traceparent` has it.
+pub const TRACE_LABEL: &str = "tenure.trace";
+
 /// The beginning of the idempotency keys of tasks that end with the session of their client.
 pub const ATTACHED: &str = "while-";
 
 /// The directory of the keys with the progress of tasks.
-pub const PROGRESS: &str = "tenure.progress/";
+const PROGRESS: &str = "tenure.progress/";
 
 const CHECKPOINTS: &str = "tenure.checkpoints/";
 
@@ -250,13 +207,12 @@ mod tests {
     use super::*;
     use crate::tasks::definition::once_keys::{replay_key, schedule_key};
     use crate::types::{ClusterTime, UnixTime};
-    use crate::version::Build;
 
     #[test]
     fn a_detached_task_of_version_3_reaches_its_worker_without_the_session() {
         let key = attached_key("s7", 1);
         let mut spec = TaskSpec { once_key: Some(key.clone()), ..TaskSpec::new("a", "") };
-        spec.set_tenant("acme");
+        spec.needs.insert(TENANT_LABEL.into(), "acme".into());
         let task = LiveTask {
             id: TaskId(1),
             spec: spec.into(),
@@ -266,9 +222,7 @@ mod tests {
             assigned: None,
             failure_history: None,
         };
-        let build = Some(Build { speaks: Version::V8, release: "test".into() });
-        let worker = WorkerOffer { build, ..WorkerOffer::default() };
-        let options = dispatched(&task, &worker).unpack_for("a", Some(key.as_str()));
+        let options = dispatched(&task).unpack_for("a", Some(key.as_str()));
         assert_eq!((options.tenant.as_deref(), options.attached_to), (Some("acme"), None));
     }
 
@@ -283,11 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_the_forms_that_other_releases_read() {
+    fn keys_have_the_forms_that_old_data_has() {
         let task = TaskId(42);
-        let keys = [progress_key(task), checkpoint_key(task), output_key(task)];
-        assert_eq!(keys, ["tenure.progress/t42", "tenure.checkpoints/t42", "tenure/output/t42"]);
-        assert_eq!(keys.map(|key| task_of_progress(&key)), [Some(task), None, None]);
+        let keys = [checkpoint_key(task), output_key(task)];
+        assert_eq!(keys, ["tenure.checkpoints/t42", "tenure/output/t42"]);
         let (attached, scheduled) = (attached_key("s7", 0xab), schedule_key("a/nightly", UnixTime(9)));
         assert_eq!(attached, "while-s7-000000000000000000000000000000ab");
         assert_eq!(scheduled, "schedule/a/nightly/9");

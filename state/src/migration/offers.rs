@@ -14,17 +14,17 @@
 //! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
 //!
 //! A *failing kind* is a task type that the worker reports as failing. A *share* is a number of slots that only certain
-//! kinds may use (see `shares`), and kinds with the same `NUMBER` use the same slots. The *numbered fields* are the
-//! facts that later releases have added to `WorkerOffer`; `fields()` returns the ones that are set, encoded. *Waiting
-//! parents* are attempts that hold resources while they wait for other tasks. The field `label` is the name of the
-//! node, and is unrelated to `labels`.
+//! kinds may use in offers of version 3, and kinds with the same `NUMBER` use the same slots. The *numbered fields* are
+//! the facts that later releases have added to `WorkerOffer`; `fields()` returns the ones that are set, encoded.
+//! *Waiting parents* are attempts that hold resources while they wait for other tasks. The field `label` is the name of
+//! the node, and is unrelated to `labels`.
 //!
 //! `old_labels` writes the facts as labels, and the conversion from [`Offer`] to [`WorkerOffer`] parses them. Labels
 //! are used because a node sends its offer before it knows the version of the cluster. A master of any release records
 //! all labels, so the facts are in the log when a newer master takes over.
 //!
-//! [`NodeView`] is likewise the released form of `WorkerView`, a session with its offer. The file also has
-//! `Query::OLDEST_NODE`, with which a client finds the oldest build among the offers.
+//! The file also has `Query::OLDEST_NODE`, with which a client of the previous release finds the oldest build among the
+//! offers.
 //!
 //! # Invariants
 //!
@@ -33,17 +33,16 @@
 //!   example, stays a label, and so does a numbered field of a later release.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{MAX_KIND, MAX_LABELS, cut};
 use crate::digest::{Tag, fingerprint};
-use crate::migration::shares::Share;
+use crate::forms::Forms;
 use crate::text::{from_hex, hex};
-use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
+use crate::types::ClusterTime;
 use crate::version::{Build, Version};
-use crate::{Answer, Failing, Query, State, UnexpectedAnswer, WorkerOffer, WorkerView};
+use crate::{Failing, Query, State, WorkerOffer, WorkerView};
 
 /// The task kinds, slots and labels that a node offers to the master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -58,36 +57,9 @@ pub struct Offer {
     pub labels: BTreeMap<String, String>,
 }
 
-/// A node's session, as users see it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct NodeView {
-    /// The node.
-    pub node: NodeId,
-    /// The node's incarnation.
-    pub incarnation: Incarnation,
-    /// Its session.
-    pub session: SessionId,
-    /// The slots, task kinds and labels that the node offers.
-    pub offer: Offer,
-    /// Time to live without a renewal.
-    pub ttl: Duration,
-    /// The number of attempts that are granted to the node.
-    pub assigned: u32,
-}
-
-impl NodeView {
+impl WorkerView {
     /// Returns a 64-bit hash of the sessions and offers in a list. It does not depend on their order, on the times to
     /// live or on the numbers of assigned attempts.
-    #[must_use]
-    pub fn sum(nodes: &[Self]) -> u64 {
-        // The tag only keeps these hashes apart from the hashes of other sorts of record.
-        let digests = nodes.iter().map(|it| fingerprint(Tag::Run, &(it.session, it.node, it.incarnation, &it.offer)));
-        digests.fold(0, u64::wrapping_add)
-    }
-}
-
-impl WorkerView {
-    /// Returns [`NodeView::sum`], which clients of all releases compute.
     #[must_use]
     pub fn sum(nodes: &[Self]) -> u64 {
         let digests = nodes.iter().map(|Self { session, node, incarnation, offer, .. }| {
@@ -96,26 +68,6 @@ impl WorkerView {
             fingerprint(Tag::Run, &(session, node, incarnation, offer))
         });
         digests.fold(0, u64::wrapping_add)
-    }
-}
-
-impl From<WorkerView> for NodeView {
-    fn from(WorkerView { node, incarnation, session, offer, ttl, assigned }: WorkerView) -> Self {
-        Self { node, incarnation, session, offer: offer.into(), ttl, assigned }
-    }
-}
-
-impl From<NodeView> for WorkerView {
-    fn from(NodeView { node, incarnation, session, offer, ttl, assigned }: NodeView) -> Self {
-        Self { node, incarnation, session, offer: offer.into(), ttl, assigned }
-    }
-}
-
-impl TryFrom<Answer> for Vec<NodeView> {
-    type Error = UnexpectedAnswer;
-
-    fn try_from(answer: Answer) -> Result<Self, UnexpectedAnswer> {
-        Ok(Vec::<WorkerView>::try_from(answer)?.into_iter().map(NodeView::from).collect())
     }
 }
 
@@ -185,7 +137,7 @@ impl WorkerOffer {
         }
         labels.extend(self.fields().iter().map(|(number, bytes)| field_label(number, bytes)));
         labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
-        labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
+        labels.extend(self.shares.iter().map(|(kind, share)| (format!("{SHARE_PREFIX}{kind}"), share_label(*share))));
         for (prefix, resources) in [(OFFERS_PREFIX, &self.resources), (PARENTS_PREFIX, &self.held_by_parents)] {
             labels.extend(resources.iter().map(|(name, amount)| (format!("{prefix}{name}"), amount.to_string())));
         }
@@ -213,7 +165,7 @@ impl From<Offer> for WorkerOffer {
                 && let Some(failing) = Failing::from_label(&value)
             {
                 offer.failing = Some(Box::new(failing));
-            } else if let Some(kind) = name.strip_prefix(Share::LABEL)
+            } else if let Some(kind) = name.strip_prefix(SHARE_PREFIX)
                 && let Some(share) = parse_share(&value)
             {
                 offer.shares.insert(kind.to_owned(), share);
@@ -241,7 +193,7 @@ impl Query {
     /// build.
     ///
     /// A client asks this before it knows the cluster version, and a node drops a query that it does not know. So this
-    /// reuses `AwaitNodes`, a query of the first version, which waits until the hash of all nodes (`NodeView::sum`)
+    /// reuses `AwaitNodes`, a query of the first version, which waits until the hash of all nodes (`WorkerView::sum`)
     /// differs from `known`. The value `u64::MAX` marks the special use. An earlier release takes that for an outdated
     /// hash, and answers immediately with all nodes.
     pub const OLDEST_NODE: Self = Self::AwaitNodes { known: u64::MAX };
@@ -269,6 +221,12 @@ impl Build {
         format!("{} {}", self.speaks, self.release)
     }
 
+    /// Adds a sample of the label to the golden bytes.
+    pub(crate) fn check_label(forms: &mut Forms) {
+        let build = Self { speaks: Version(2), release: "0.2.0".into() };
+        forms.add(Self::LABEL, build.to_label().as_bytes());
+    }
+
     fn from_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
         let (speaks, release) = labels.get(Self::LABEL)?.split_once(' ')?;
         Some(Self { speaks: Version(speaks.parse().ok()?), release: release.to_owned() })
@@ -292,11 +250,6 @@ impl Failing {
         let failing = Self { since, kind: parts.next()?.to_owned(), why: parts.next()?.to_owned() };
         (failing.to_label() == label).then_some(failing)
     }
-}
-
-impl Share {
-    /// The prefix of the names of the labels. The name of the kind follows.
-    pub const LABEL: &str = "tenure.slots ";
 }
 
 fn share_label((number, slots): (u32, u32)) -> String {
@@ -340,6 +293,9 @@ pub(crate) const OWN_LABELS: (&str, &str) = ("tenure.", "");
 
 /// The beginning of the name of a label that carries a numbered field.
 const FIELD_PREFIX: &str = "tenure.field ";
+
+/// The beginning of the name of a label that carries a share.
+const SHARE_PREFIX: &str = "tenure.slots ";
 
 /// The beginnings of the names of the labels that carry amounts.
 const OFFERS_PREFIX: &str = "tenure.offers ";

@@ -21,11 +21,6 @@ impl Rules {
     pub const fn of(version: Version) -> Self {
         Self(version)
     }
-
-    /// Returns the version that has these rules.
-    pub(crate) const fn version(self) -> Version {
-        self.0
-    }
 }
 
 /// Declares a method of [`Rules`] for each name.

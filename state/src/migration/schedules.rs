@@ -1,13 +1,12 @@
 //! The encoding of schedules in cluster versions 3 to 7, and its conversions.
 //!
-//! The old types are the public [`Schedule`] and [`ScheduleView`]. They have no field for the options of a task, so the
-//! tenant and the trace are stored as labels. There are two conversions in each direction:
+//! The old type is the public [`Schedule`]. It has no field for the options of a task, so the tenant and the trace are
+//! stored as labels. These are the conversions:
 //!
 //! | from | to | conversion | used for |
 //! |---|---|---|---|
 //! | old | new | `verbatim` leaves the labels as they are | old records, whose hashes must not change |
 //! | old | new | `From<Schedule>` moves these labels to the options | schedules that applications define |
-//! | new | old | `into_public` drops what the old type cannot hold | answers to old queries |
 //! | new | old | `old_form` returns `None` if anything would be lost | hashes and snapshots |
 //!
 //! In a snapshot, a schedule in the old form has up to three records: the schedule, its *tally* (the counts of its
@@ -17,14 +16,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::write_labels;
 use crate::digest::{Tag, fingerprint};
 use crate::image::Item;
 use crate::numbered::Numbered as _;
 use crate::tasks::features::schedules::{LastSkip, ScheduleRecord, Schedules, Tally};
 use crate::types::{TaskId, UnixTime};
-use crate::version::Version;
-use crate::{Schedule, ScheduleDefinition, ScheduleDetails, ScheduleRange, ScheduleView, TaskDefinition};
+use crate::{Schedule, ScheduleDefinition, TaskDefinition};
 
 /// The first record of a schedule in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,15 +45,10 @@ impl ScheduleDefinition {
     }
 
     /// Returns the schedule as the old type, or `None` if that would lose information.
-    pub(super) fn old_form(&self) -> Option<Schedule> {
-        Some(self.clone().into_public()).filter(|old| Self::verbatim(old) == *self)
-    }
-
-    /// Converts the schedule to the old type, and drops the settings for which that has no field.
-    fn into_public(self) -> Schedule {
-        let Self { timing, task: TaskDefinition { mut spec, plan, options }, overlap, missed, .. } = self;
-        write_labels(&mut spec, options);
-        Schedule { timing, task: spec, overlap, missed, limits: plan.limits }
+    fn old_form(&self) -> Option<Schedule> {
+        let Self { timing, task: TaskDefinition { spec, plan, .. }, overlap, missed, .. } = self.clone();
+        Some(Schedule { timing, task: spec, overlap, missed, limits: plan.limits })
+            .filter(|old| Self::verbatim(old) == *self)
     }
 }
 
@@ -64,20 +56,6 @@ impl From<Schedule> for ScheduleDefinition {
     fn from(schedule: Schedule) -> Self {
         let definition = Self::verbatim(&schedule);
         Self { task: definition.task.lifted(), ..definition }
-    }
-}
-
-impl From<ScheduleView> for ScheduleDetails {
-    fn from(ScheduleView { name, schedule, is_paused, next, last_tick, last_task, skipped }: ScheduleView) -> Self {
-        Self { is_paused, last_tick, last_task, skipped, ..Self::new(name, schedule.into(), next) }
-    }
-}
-
-impl From<ScheduleDetails> for ScheduleView {
-    fn from(
-        ScheduleDetails { name, schedule, is_paused, next, last_tick, last_task, skipped, .. }: ScheduleDetails,
-    ) -> Self {
-        Self { name, schedule: schedule.into_public(), is_paused, next, last_tick, last_task, skipped }
     }
 }
 
@@ -106,7 +84,8 @@ impl ScheduleRecord {
 
     fn old_form(&self) -> Option<OldScheduleRecord> {
         let Self { next, is_paused, last_tick, last_task, skipped, .. } = *self;
-        let schedule = self.schedule.old_form().filter(|_| self.fields_since() < Version::V8)?;
+        let has_only_old_fields = |_: &Schedule| self.fields().iter().all(|(number, _)| number <= LAST_OLD_FIELD);
+        let schedule = self.schedule.old_form().filter(has_only_old_fields)?;
         Some(OldScheduleRecord { schedule, next, is_paused, last_tick, last_task, skipped })
     }
 
@@ -116,11 +95,6 @@ impl ScheduleRecord {
 }
 
 impl Schedules {
-    /// Returns a range of schedules, for the queries of old clients.
-    pub(crate) fn views(&self, range: &ScheduleRange) -> Vec<ScheduleView> {
-        self.details(range).into_iter().map(ScheduleView::from).collect()
-    }
-
     /// Adds a last skip from a snapshot image. Returns false if it is a duplicate or has no schedule.
     pub(crate) fn restore_last_skip(&mut self, name: &str, skip: LastSkip) -> bool {
         let is_new = self.records.get(name).is_some_and(|record| record.last_skip.is_none());
@@ -133,3 +107,6 @@ impl Schedules {
         is_new && self.change(name, |record| record.tally = tally).is_ok()
     }
 }
+
+/// The number of the last field of a [`ScheduleRecord`] that the old form can hold.
+const LAST_OLD_FIELD: u16 = 6;

@@ -38,9 +38,9 @@ numbered! {
         pub prefix: String,
     } and {
         /// Their greatest total size, in bytes.
-        1, V9 => pub quota: u64,
+        1 => pub quota: u64,
         /// Their present size, in bytes. Accepted work may take it beyond the quota.
-        2, V9 => pub taken: u64,
+        2 => pub taken: u64,
     }
 }
 

@@ -457,12 +457,6 @@ impl Rights {
         session.or_else(|| self.shards.session_with(right, fence)).is_some_and(|session| session.0 > fence.0)
     }
 
-    /// Returns true if any primitive or shard has a holder.
-    pub(super) fn has_grants(&self) -> bool {
-        self.records.iter().any(|(_, record)| record.claims().any(|(_, claim)| claim.held.is_some()))
-            || self.shards.sets().iter().any(|(_, set)| set.grants().next().is_some())
-    }
-
     /// Returns the number of primitives that are in use.
     pub(super) fn len(&self) -> usize {
         self.records.len()

@@ -80,8 +80,7 @@ impl Resource {
 
 impl Capacity {
     /// Returns the capacities that can be derived from the quota.
-    #[must_use]
-    pub fn of_room(room: Room) -> Vec<Self> {
+    fn of_room(room: Room) -> Vec<Self> {
         vec![Resource::Data.at(room.taken, room.quota.0), Resource::Backlog.at(room.backlog, room.backlog_limit)]
     }
 

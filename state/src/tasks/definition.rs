@@ -23,6 +23,7 @@ pub(crate) mod parents;
 pub(crate) mod policy;
 pub(crate) mod requirements;
 pub(crate) mod resources;
+mod submissions;
 mod submitters;
 
 use std::collections::BTreeMap;
@@ -66,99 +67,99 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Options {} and {
         /// Its tenant. At equal priority, the tenant with the smallest share of the cluster goes first.
-        1, V4 => pub tenant: Option<String>,
+        1 => pub tenant: Option<String>,
         /// The trace of its submission, as the header `traceparent` has it.
-        2, V4 => pub trace: Option<String>,
+        2 => pub trace: Option<String>,
         /// The session with which it ends.
-        3, V4 => pub attached_to: Option<SessionId>,
+        3 => pub attached_to: Option<SessionId>,
         /// The dead task that it replays.
-        4, V4 => pub replay_of: Option<TaskId>,
+        4 => pub replay_of: Option<TaskId>,
         /// The header `tracestate` of its trace.
-        5, V5 => pub trace_state: Option<String>,
+        5 => pub trace_state: Option<String>,
         /// True if an operator or its first step has released it from the session of its submitter.
-        6, V8 => pub is_detached: bool,
+        6 => pub is_detached: bool,
         /// The schedule that has submitted it.
-        7, V8 => pub schedule: Option<String>,
+        7 => pub schedule: Option<String>,
         /// The time for which an attempt continues after its worker has failed to renew its session. At most a day.
-        8, V8 => pub survive_outage: Duration,
+        8 => pub survive_outage: Duration,
         /// The failure for which it runs, if it is the task of a hook.
-        12, V8 => pub hook_for: Option<Box<FailureNotice>>,
+        12 => pub hook_for: Option<Box<FailureNotice>>,
         /// Its job and its number there. Only the state sets it.
-        13, V8 => pub job: Option<JobMembership>,
+        13 => pub job: Option<JobMembership>,
         /// Named strings that each attempt receives. They are shown and removed together with the input.
-        14, V8 => pub headers: BTreeMap<String, String>,
+        14 => pub headers: BTreeMap<String, String>,
         /// The scheduled time for which it runs, if it belongs to a schedule. A replay has the same time.
-        15, V8 => pub planned_at: Option<UnixTime>,
+        15 => pub planned_at: Option<UnixTime>,
         /// The submitter's choices for retries and time limits that the spec cannot show, because they equal the
         /// standard values or have no field there. They take precedence over a worker's defaults.
         /// [`TaskDefinition::choose`] sets them.
-        16, V8 => pub chosen: Option<Box<PolicyChoices>>,
+        16 => pub chosen: Option<Box<PolicyChoices>>,
         /// The defaults of the worker of its last attempt. Each grant replaces them.
-        17, V8 => pub defaults: Option<Box<PolicyChoices>>,
+        17 => pub defaults: Option<Box<PolicyChoices>>,
         /// The attempt that has submitted it.
-        20, V8 => pub parent: Option<Parent>,
+        20 => pub parent: Option<Parent>,
         /// The number of its ancestors, which may wait for it. Workers count their slots separately for each depth.
         /// Only the state sets it.
-        21, V8 => pub depth: Depth,
+        21 => pub depth: Depth,
         /// The resources that each attempt takes on its worker, in addition to its slot.
-        22, V8 => pub resources: Resources,
+        22 => pub resources: Resources,
         /// True if an attempt has changed one of its steps, or if it has inherited steps. Otherwise an attempt does not
         /// need to read any steps. The state sets it.
-        23, V8 => pub has_steps: bool,
+        23 => pub has_steps: bool,
         /// The earlier task whose step keys its steps reuse. Either this task replays that task, or it was submitted
         /// with the same idempotency key after work was undone (see `retired_keys`). The state sets it.
-        24, V8 => pub resumes: Option<Box<Resumed>>,
+        24 => pub resumes: Option<Box<Resumed>>,
         /// True if it is a child in a workflow: it is a member of a job that a step of its parent has created. The
         /// state sets it.
-        25, V8 => pub is_child: bool,
+        25 => pub is_child: bool,
         /// The idempotency key of its attempts, if it is a child. The state sets it.
-        26, V8 => pub child_key: Option<Box<ChildKey>>,
+        26 => pub child_key: Option<Box<ChildKey>>,
         /// True if it is the undo task of a step, or replays one. The state sets it.
-        27, V8 => pub undoes_step: bool,
+        27 => pub undoes_step: bool,
         /// The schedule whose run it replays, directly or through other replays. The state sets it.
-        28, V8 => pub replayed_schedule: Option<String>,
+        28 => pub replayed_schedule: Option<String>,
         /// The first step that a replay runs again, whatever its outcome was. The state does not store it.
-        29, V9 => pub from_step: Option<String>,
+        29 => pub from_step: Option<String>,
         /// The number of earlier tasks with its idempotency key whose steps were undone. The keys of its steps include
         /// it. The state sets it.
-        30, V9 => pub key_round: u32,
+        30 => pub key_round: u32,
         /// The original task, if this one is a replay or a retry. The state sets it.
-        31, V9 => pub origin: Option<Box<Resumed>>,
+        31 => pub origin: Option<Box<Resumed>>,
         /// True if its record is retained for replay, after its retention period and its idempotency key have ended
         /// (D46 in `docs/internals/rules.md`). The state sets it.
-        32, V9 => pub is_lingering: bool,
+        32 => pub is_lingering: bool,
         /// True if its submitter has explicitly chosen a retention period that equals the default, which the spec alone
         /// cannot show. [`TaskDefinition::choose_keep`] sets it.
-        33, V9 => pub has_chosen_keep: bool,
+        33 => pub has_chosen_keep: bool,
         /// The task that the state submits if this one fails permanently or is lost.
-        34, V9 => pub on_failure: Option<PackedHook>,
+        34 => pub on_failure: Option<PackedHook>,
         /// The number of times that it has restarted. The keys of its steps include it. The state sets it.
-        35, V9 => pub restarts: u32,
+        35 => pub restarts: u32,
         /// True if it retries for hours by default, because it undoes a step (W7). The state sets it.
-        36, V9 => pub is_patient: bool,
+        36 => pub is_patient: bool,
         /// True if a schedule has submitted it, and it has since restarted itself. A run of a schedule counts as begun
         /// once it has a step. The restart has removed the steps, so this field keeps that fact (W13). The state sets
         /// it.
-        37, V9 => pub is_begun_run: bool,
+        37 => pub is_begun_run: bool,
         /// The GPUs that were granted to its last attempts, by attempt number. The state sets it.
-        40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
+        40 => pub granted_gpus: BTreeMap<u32, GpuSet>,
         /// The beginning of its command line, in JSON, if it has run a command and is done (D53). The state sets it,
         /// and removes it from the options in responses.
-        41, V9 => pub input_start: Option<Box<[u8]>>,
+        41 => pub input_start: Option<Box<[u8]>>,
         /// Finished steps that a replay keeps, although it would run them again. The state does not store them.
-        42, V10 => pub kept_steps: Vec<String>,
+        42 => pub kept_steps: Vec<String>,
         /// The step that it undoes, if it is the undo task of a step or replays one. The state sets it.
-        43, V10 => pub undone_step: Option<Box<UndoneStep>>,
+        43 => pub undone_step: Option<Box<UndoneStep>>,
         /// The uploads that its command receives. They stay for as long as its record.
-        44, V10 => pub uploads: Vec<UploadHash>,
+        44 => pub uploads: Vec<UploadHash>,
         /// The name of the token that has submitted it. Tasks that it causes, such as children, have the same
         /// submitter.
-        50, V10 => pub submitter: Option<String>,
+        50 => pub submitter: Option<String>,
         /// The workers that have declined its attempts (D54). The state sets it.
-        54, V10 => pub declines: Vec<Decline>,
+        54 => pub declines: Vec<Decline>,
         /// True if it was ever paused because it could not continue with its steps, so that a client may have replaced
         /// its input. The state sets it.
-        55, V10 => pub was_paused: bool,
+        55 => pub was_paused: bool,
     }
 }
 

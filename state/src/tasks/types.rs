@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::STANDARD_KEEP;
 use crate::types::{ClusterTime, Fence, NodeId, Seq, SessionId, TaskId};
-use crate::version::Version;
 use crate::{Suspension, TaskEffect};
 
 /// A task as its submitter describes it.
@@ -35,8 +34,7 @@ pub struct TaskSpec {
     ///
     /// [`bounds::MIN_KEEP`]: crate::bounds::MIN_KEEP
     pub keep: Duration,
-    /// Labels that a worker must have to run this task. The entries [`Self::TENANT`] and [`Self::TRACE`] are
-    /// exceptions: they only store the task's tenant and trace, and are not compared with the labels of workers.
+    /// Labels that a worker must have to run this task.
     pub needs: BTreeMap<String, String>,
 }
 
@@ -151,23 +149,6 @@ impl Outcome {
         match cause {
             Some(cause) => Self::Faulted { cause, message, retry, output },
             None => Self::Failed { message, retry, output },
-        }
-    }
-
-    /// Returns the outcome in a form that all nodes of a cluster version can read.
-    pub fn for_version(self, version: Version) -> Self {
-        match self {
-            Self::Suspended(suspension) if version < Version::V8 => {
-                Self::Failed { message: suspension.failure().to_owned(), retry: false, output: Bytes::new() }
-            }
-            Self::Suspended(suspension) if version < suspension.since() => Self::Suspended(suspension.lowered()),
-            Self::Declined { message, output, .. } if version < Version::V10 => {
-                Self::Failed { message, retry: true, output }
-            }
-            Self::Faulted { message, retry, output, .. } if version < Version::V10 => {
-                Self::Failed { message, retry, output }
-            }
-            outcome => outcome,
         }
     }
 

@@ -98,7 +98,7 @@ impl State {
     fn transact_all(&mut self, batch: &TreeBatch, changes: &mut Vec<ClusterChange>) -> Result<TreeResults, Refused> {
         batch.connection.map_or(Ok(()), |connection| self.require_current(connection))?;
         self.keys.ensure_root(batch.date, self.time);
-        let (passwords, limits) = (self.passwords.clone(), TreeLimits::of(self.version));
+        let (passwords, limits) = (self.passwords.clone(), TreeLimits::of(self.rules()));
         // `constraints` has the data that a write is checked against, such as quotas and sessions. `effects` has the
         // revision counter, and collects the changes that this command emits.
         self.write_keys(changes, |keys, constraints, effects| {
@@ -124,7 +124,7 @@ impl State {
             return Err(Refused::Invalid(format!("the revision {above} is above {MAX_IMPORTED_REVISION}")));
         }
         self.keys.ensure_root(import.date, self.time);
-        let (revision, limits) = (self.revision.max(import.above).next(), TreeLimits::of(self.version));
+        let (revision, limits) = (self.revision.max(import.above).next(), TreeLimits::of(self.rules()));
         self.write_keys(changes, |keys, constraints, effects| {
             keys.import(&import.keys, revision, (constraints, limits), effects.changes)
         })?;

@@ -111,11 +111,11 @@ fn queries() -> [Query; 9] {
     [
         Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(Some(TaskId(u64::MAX))), limit },
         Query::Tasks { after: TaskId(0), limit },
-        Query::Describe { tasks: (0..20).map(TaskId).collect(), with_input: true },
+        Query::Details((0..20).map(TaskId).collect(), TaskPart::Input),
         Query::List(List { limit, ..List::default() }),
         Query::Path(ReadPath { key: String::new(), caller: Caller::ANYONE, after: String::new() }),
         Query::Right { right: RightId::new(RightKind::Group, "a"), after: Fence(0) },
-        Query::Schedules { after: None, limit },
+        Query::ScheduleDetails(ScheduleRange::page(None, limit)),
         Query::Tokens { with: None },
         Query::Nodes,
     ]

@@ -87,8 +87,8 @@ fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
     assert!(matches!(run, Answer::Refused(Refused::Invalid(_))), "{run:?}");
     let tick = ScheduleOperation::Tick { name, expected: first, ticks: vec![first], next };
     assert_eq!(world.client(Operation::Schedule(tick)), Answer::Submitted(Vec::new()));
-    let Answer::Schedules(schedules) = world.state.query(&Query::Schedule("s".into())) else { panic!("no schedule") };
-    assert_eq!((schedules[0].skipped, schedules[0].next), (1, next));
+    let schedule = schedule_in(&world.state, "s").unwrap();
+    assert_eq!((schedule.skipped, schedule.next), (1, next));
 }
 
 #[test]

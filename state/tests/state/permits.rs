@@ -76,12 +76,12 @@ fn so_many_tasks_run_at_once_and_the_next_follows_in_the_same_entry() {
     assert_eq!(ready(&world), [one, two].into());
     assert!(matches!(world.assign_raw(three, 1, world.worker), Answer::Refused(Refused::Conflict { .. })));
     let fence = world.assign(one, 1);
-    let Answer::LimitWait(Some(wait)) = world.state.query(&Query::LimitWait(three)) else { panic!("it waits") };
+    let wait = world.details(three).limit_wait.unwrap();
     assert_eq!((wait.limits[0].taken, wait.limits[0].waiting), (2, 1));
     world.finish(one, fence, done("out"));
     assert!(world.changes.contains(&ClusterChange::Due(three)));
     assert_eq!(ready(&world), [two, three].into());
-    assert_eq!(world.state.query(&Query::LimitWait(three)), Answer::LimitWait(None));
+    assert_eq!(world.details(three).limit_wait, None);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn one_task_runs_for_each_key_and_holds_up_no_other() {
     let [first, second] = [0; 2].map(|_| limited(&mut world, &["ceph"], Some("customer-17")));
     let other = limited(&mut world, &["ceph"], Some("customer-18"));
     assert_eq!(ready(&world), [first, other].into());
-    let Answer::LimitWait(Some(wait)) = world.state.query(&Query::LimitWait(second)) else { panic!("it waits") };
+    let wait = world.details(second).limit_wait.unwrap();
     assert_eq!((wait.one_per.as_deref(), wait.running), (Some("customer-17"), Some(first)));
     let fence = world.assign(first, 1);
     world.finish(first, fence, done("out"));
@@ -276,9 +276,7 @@ fn a_dead_task_keeps_the_names_of_its_limits_for_a_replay() {
         let fence = world.assign(task, 1);
         world.finish(task, fence, outcome);
     }
-    let query = Query::Describe { tasks: vec![dead, success], with_input: false };
-    let Answer::Descriptions(known) = world.state.query(&query) else { panic!("no descriptions") };
-    let known: Vec<TaskLimits> = known.into_iter().map(|known| known.unwrap().limits).collect();
+    let known = [dead, success].map(|task| world.details(task).definition.plan.limits);
     assert_eq!(known, [limits(&["ceph"], None), TaskLimits::default()]);
     world.client(Operation::ForgetTasks(vec![dead]));
     assert_eq!(world.state.query(&Query::Limits { after: None, limit: 9 }), Answer::Limits(Vec::new()));

@@ -146,12 +146,12 @@ fn every_way_to_end_counts_for_a_task_that_waits_for_any_end() {
     assert!(matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. }));
     world.expire();
     assert!(!is_ready(&world, follower), "one of them has not ended");
-    let Answer::Plan(Some(plan)) = world.state.query(&Query::Plan(follower)) else { panic!("no plan") };
+    let plan = world.details(follower).plan.unwrap();
     assert_eq!(plan.after, [expired]);
     pass(&mut world, SECOND);
     // The deadline has ended the last one, and the follower is told in the same step.
     assert!(is_ready(&world, follower));
-    assert_eq!(world.state.query(&Query::Plan(follower)), Answer::Plan(None), "a fulfilled plan takes no room");
+    assert_eq!(world.details(follower).plan, None, "a fulfilled plan takes no room");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Tests of schedules: which ticks submit a task, and that each does so once.
+//! Tests of schedules under the rules of version 3, in which clients proposed the ticks. `life/dates` has the present
+//! rules.
 
 use super::*;
 use state::types::UnixTime;
@@ -30,22 +31,18 @@ fn order(world: &mut World, operation: ScheduleOperation) -> Answer {
 
 /// Returns a state with a worker and the schedule `report`.
 fn world(overlap: Overlap, missed: Missed) -> World {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     set(&mut world, schedule(overlap, missed), FIRST);
     world
 }
 
-fn view(world: &World) -> ScheduleView {
-    match world.state.query(&Query::Schedule("report".into())) {
-        Answer::Schedules(schedules) => schedules[0].clone(),
-        other => panic!("no schedule: {other:?}"),
-    }
+fn view(world: &World) -> ScheduleDetails {
+    schedule_in(&world.state, "report").unwrap()
 }
 
 /// Returns the proposal of a node at this date.
 fn proposal(world: &World, now: UnixTime) -> Option<ScheduleOperation> {
-    let Answer::Agenda(agenda) = world.state.query(&Query::Agenda) else { panic!("no agenda") };
-    agenda.ticks.first()?.due(now, |_, _, _| None)
+    due_ticks(&world.state, "report", now)
 }
 
 /// Lets a node propose the ticks that are due at this date. Returns the new tasks.
@@ -107,61 +104,6 @@ fn no_task_starts_beside_one_that_is_not_the_last() {
     order(&mut world, ScheduleOperation::Run("report".into()));
     world.expire();
     assert_eq!((world.summary().pending, world.state.waiting_tasks().len()), (3, 1));
-}
-
-#[test]
-fn missed_ticks_submit_one_task_none_or_all() {
-    for (missed, tasks) in [(Missed::Once, 1), (Missed::Skip, 0), (Missed::All, 5)] {
-        let mut world = world(Overlap::Parallel, missed);
-        let slow = Schedule { timing: Timing::Every(5 * MINUTE), ..schedule(Overlap::Parallel, missed) };
-        set(&mut world, slow, FIRST);
-        // Five ticks were missed, and the last one is four minutes late.
-        assert_eq!(follow(&mut world, tick(24)).len(), tasks, "{missed:?}");
-        assert_eq!(view(&world).next, tick(25), "{missed:?}");
-        assert_eq!(follow(&mut world, tick(25)).len(), 1, "a tick in time counts with {missed:?}");
-    }
-}
-
-#[test]
-fn after_a_long_time_a_limited_number_is_made_up_for() {
-    let mut world = world(Overlap::Parallel, Missed::All);
-    assert_eq!(follow(&mut world, tick(1_000_000)).len(), MAX_TICKS);
-    assert_eq!(view(&world).last_tick, Some(tick(1_000_000)));
-}
-
-#[test]
-fn an_interval_keeps_its_rhythm_after_a_long_time() {
-    let day = 24 * 60;
-    for (days, last) in [(30_u32, 0_u64), (10, 10)] {
-        let mut world = world(Overlap::Parallel, Missed::All);
-        let timing = Timing::Every(days * 24 * 60 * MINUTE);
-        set(&mut world, Schedule { timing, ..schedule(Overlap::Parallel, Missed::All) }, FIRST);
-        // The first tick is twelve days late, which is more than a week.
-        let expected = usize::from(last > 0);
-        assert_eq!(follow(&mut world, tick(12 * day)).len(), expected, "every {days} days");
-        assert_eq!(view(&world).next, tick((last + u64::from(days)) * day), "every {days} days");
-    }
-}
-
-#[test]
-fn a_schedule_returns_to_the_present_if_the_clock_was_far_ahead() {
-    let mut world = world(Overlap::Parallel, Missed::Once);
-    let year = 366 * 24 * 60;
-    assert_eq!(follow(&mut world, tick(year)).len(), 1);
-    assert_eq!(proposal(&world, tick(year - 60)), None, "clocks differ a little");
-    assert!(follow(&mut world, tick(5)).is_empty());
-    assert_eq!(view(&world).next, tick(6));
-    assert_eq!(follow(&mut world, tick(6)).len(), 1);
-}
-
-#[test]
-fn a_node_that_does_not_know_the_time_zone_leaves_a_tick_to_others() {
-    let mut world = world(Overlap::Parallel, Missed::Once);
-    let timing = Timing::Cron { expression: "@hourly".into(), zone: "Mars/Olympus".into() };
-    set(&mut world, Schedule { timing, ..schedule(Overlap::Parallel, Missed::Once) }, FIRST);
-    assert_eq!(proposal(&world, FIRST), None);
-    let Answer::Agenda(agenda) = world.state.query(&Query::Agenda) else { panic!("no agenda") };
-    assert!(agenda.ticks[0].due(FIRST, |_, _, date| Some(UnixTime(date.0 + 3_600_000))).is_some());
 }
 
 #[test]
@@ -240,8 +182,8 @@ fn schedules_are_listed_by_name_in_pages() {
         order(&mut world, ScheduleOperation::Set { name: name.into(), schedule, next: FIRST });
     }
     let names = |after: Option<&str>, limit| {
-        let query = Query::Schedules { after: after.map(str::to_owned), limit };
-        let Answer::Schedules(schedules) = world.state.query(&query) else { panic!("no schedules") };
+        let query = Query::ScheduleDetails(ScheduleRange::page(after.map(str::to_owned), limit));
+        let Answer::ScheduleDetails(schedules) = world.state.query(&query) else { panic!("no schedules") };
         schedules.into_iter().map(|schedule| schedule.name).collect::<Vec<_>>()
     };
     assert_eq!(names(None, 2), ["a", "b"]);

@@ -113,9 +113,8 @@ impl Small {
 
     /// Proposes the ticks that are due at this time after [`BEGIN`].
     fn tick(&mut self, later: Duration) -> Answer {
-        let Answer::Agenda(agenda) = self.state.query(&Query::Agenda) else { panic!("no agenda") };
         let now = UnixTime(BEGIN.0 + later.as_secs() * 1_000);
-        let due = agenda.ticks[0].due(now, |_, _, _| None);
+        let due = due_ticks(&self.state, "s", now);
         self.ask(Operation::Schedule(due.expect("ticks are due")))
     }
 

@@ -541,23 +541,17 @@ fn a_dead_task_is_replayed_once_and_forgotten_only_when_it_is_dead() {
         world.advance(Duration::from_secs(2));
         world.apply(Command::Renew { sessions: vec![world.worker] });
     }
-    let describe = |world: &World, with_input| match world
-        .state
-        .query(&Query::Describe { tasks: vec![TaskId(99), dead], with_input })
-    {
-        Answer::Descriptions(found) => <[Option<Description>; 2]>::try_from(found).unwrap(),
-        other => panic!("no descriptions: {other:?}"),
-    };
-    let [None, Some(known)] = describe(&world, true) else { panic!("only one exists") };
-    assert_eq!((known.task, known.stage, &known.spec), (dead, TaskStage::Failed, &spec()));
+    assert_eq!(world.part_of(TaskId(99), TaskPart::Input), None);
+    let known = world.part_of(dead, TaskPart::Input).unwrap();
+    assert_eq!((known.task, known.stage, &known.definition.spec), (dead, TaskStage::Failed, &spec()));
     assert_eq!((known.failures, known.deaths, known.replay), (2, 0, None));
-    assert!(describe(&world, false)[1].as_ref().unwrap().spec.payload.is_empty());
+    assert!(world.details(dead).definition.spec.payload.is_empty());
 
     let again = || TaskSpec { once_key: Some(replay_key("resize", dead)), ..spec() };
     let replay = world.submit_all(vec![again(), again()]);
     let task = replay[0].task;
     assert_eq!(replay, [Submitted { task, fresh: true }, Submitted { task, fresh: false }]);
-    assert_eq!(describe(&world, false)[1].as_ref().unwrap().replay, Some(task));
+    assert_eq!(world.details(dead).replay, Some(task));
 
     // The replay waits, so its record stays.
     assert_eq!(world.client(Operation::ForgetTasks(vec![task, dead, dead, TaskId(99)])), Answer::Count(1));
@@ -569,13 +563,13 @@ fn a_dead_task_is_replayed_once_and_forgotten_only_when_it_is_dead() {
 }
 
 #[test]
-fn descriptions_that_are_too_large_for_one_answer_follow_in_the_next() {
+fn details_that_are_too_large_for_one_answer_follow_in_the_next() {
     let mut world = World::new();
     let task = || world.submit(TaskSpec::new("a", vec![7; MAX_VALUE]));
     let tasks: Vec<TaskId> = std::iter::repeat_with(task).take(2).collect();
-    for (with_input, count) in [(true, 1), (false, 2)] {
-        let answer = world.state.query(&Query::Describe { tasks: tasks.clone(), with_input });
-        assert!(matches!(answer, Answer::Descriptions(found) if found.len() == count));
+    for (part, count) in [(TaskPart::Input, 1), (TaskPart::Brief, 2)] {
+        let answer = world.state.query(&Query::Details(tasks.clone(), part));
+        assert!(matches!(answer, Answer::Details(found) if found.len() == count));
     }
 }
 
@@ -583,7 +577,7 @@ fn descriptions_that_are_too_large_for_one_answer_follow_in_the_next() {
 fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
     let mut world = World::with_worker();
     let mut spec = TaskSpec { needs: [("zone".to_owned(), "a".to_owned())].into(), ..TaskSpec::new("a", "") };
-    spec.set_tenant("acme");
+    spec.needs.insert(state::migration::TENANT_LABEL.into(), "acme".into());
     let labels = [("zone".to_owned(), "a".to_owned())].into();
     let offer = WorkerOffer { kinds: ["a".to_owned()].into(), labels, ..WorkerOffer::default() };
     assert!(Requirements::of(&spec).is_met_by(&offer));
@@ -592,8 +586,6 @@ fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
     let find = Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 9 };
     let Answer::Found { tasks, tenants, .. } = world.state.query(&find) else { panic!("nothing found") };
     assert_eq!((tasks.len(), tenants), (2, [(task, "acme".to_owned())].into()));
-    spec.set_tenant("");
-    assert_eq!((spec.tenant(), spec.needs.len()), (None, 1));
 }
 
 #[test]

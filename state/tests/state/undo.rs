@@ -71,13 +71,13 @@ fn the_next_attempt_waits_until_the_last_one_is_undone_in_reverse_order() {
     let (task, fence) = charged(&mut world, TaskSpec { backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
     world.finish(task, fence, failed("no", true));
     let (second, _) = ready(&world).unwrap();
-    let Answer::Plan(Some(plan)) = world.state.query(&Query::Plan(task)) else { panic!("no plan") };
+    let plan = world.details(task).plan.unwrap();
     assert_eq!((plan.after, plan.any_end), (vec![second], true));
     assert_eq!(undo(&mut world, "second", failed("for good", false)), second);
     assert!(matches!(world.assign_raw(task, 2, world.worker), Answer::Refused(Refused::Conflict { .. })));
     undo(&mut world, "first", done(""));
     assert!(world.changes.iter().any(|change| matches!(change, ClusterChange::Undone(live) if live.id == task)));
-    assert_eq!(world.state.query(&Query::Plan(task)), Answer::Plan(None));
+    assert_eq!(world.details(task).plan, None);
     let fence = world.assign(task, 2);
     assert_eq!(world.finish(task, fence, done("out")), Answer::Ok);
     assert_eq!(ready(&world), None, "the second attempt has recorded nothing");

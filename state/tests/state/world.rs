@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use state::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
+use state::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use state::version::{Build, Version};
 use state::*;
 
@@ -89,6 +89,15 @@ impl World {
 
     pub(super) fn request(&mut self, session: SessionId, seq: Seq, first: Seq, operation: Operation) -> Answer {
         self.apply(Command::Client { session, seq, first_incomplete: first, operation })
+    }
+
+    /// Returns one part of the details of a task, if it has a record.
+    pub(super) fn part_of(&self, task: TaskId, part: TaskPart) -> Option<TaskDetails> {
+        self.state.parts().tasks.details(&[task], part, self.state.time()).remove(0)
+    }
+
+    pub(super) fn details(&self, task: TaskId) -> TaskDetails {
+        self.part_of(task, TaskPart::View).expect("a recorded task")
     }
 
     pub(super) fn register(&mut self, ttl: Duration) -> SessionId {
@@ -187,4 +196,18 @@ pub(super) fn once(kind: &str) -> TaskSpec {
 pub(super) fn newest_offer() -> Offer {
     let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
     WorkerOffer { build, ..WorkerOffer::default() }.into()
+}
+
+pub(super) fn schedule_in(state: &State, name: &str) -> Option<ScheduleDetails> {
+    Vec::<ScheduleDetails>::try_from(state.query(&Query::ScheduleDetails(ScheduleRange::Named(name.into()))))
+        .unwrap()
+        .pop()
+}
+
+/// Returns the entry of a log of version 3 that submits all due ticks of a schedule with an interval.
+pub(super) fn due_ticks(state: &State, name: &str, now: UnixTime) -> Option<ScheduleOperation> {
+    let ScheduleDetails { schedule, next: expected, .. } = schedule_in(state, name).filter(|it| !it.is_paused)?;
+    let after = |date: &UnixTime| schedule.timing.after(*date, |_, _, _| None);
+    let ticks = Vec::from_iter(std::iter::successors(Some(expected), after).take_while(|date| *date <= now));
+    Some(ScheduleOperation::Tick { name: name.into(), expected, next: after(ticks.last()?)?, ticks })
 }

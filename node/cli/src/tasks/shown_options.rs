@@ -2,7 +2,7 @@
 
 use api::parse::{amount_text, memory_text};
 use api::types::{Jitter, Task, TaskOptions};
-use protocol::state::compat::attached_to;
+use protocol::state::migration::attached_to;
 
 use crate::shell::times;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::state::compat::output_key;
+use protocol::state::migration::output_key;
 
 use crate::client::Client;
 

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::state::compat::attached_key;
+use protocol::state::migration::attached_key;
 use protocol::state::{AttemptReport, HistoryEvent, HistoryLine, Operation, TaskPart, TaskState, TaskView};
 use protocol::{Fence, SessionId, TaskId};
 use tokio::sync::{mpsc, watch};

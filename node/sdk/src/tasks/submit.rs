@@ -17,7 +17,6 @@ use protocol::state::{
     Delivery, Jitter, Operation, SignalWithStart, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView,
     When,
 };
-use protocol::version::Version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -144,13 +143,13 @@ impl Client {
     /// See [`Error`].
     pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
         // If the whole list fits into one command, it is recorded atomically.
-        if fitting(&tasks, Version::NEWEST) == tasks.len() {
+        if fitting(&tasks) == tasks.len() {
             return self.submit_part(tasks).await;
         }
         check_tasks(&tasks)?;
         let mut recorded = Vec::with_capacity(tasks.len());
         while !tasks.is_empty() {
-            let rest = tasks.split_off(fitting(&tasks, Version::NEWEST).min(PART));
+            let rest = tasks.split_off(fitting(&tasks).min(PART));
             match self.submit_part(std::mem::replace(&mut tasks, rest)).await {
                 Ok(submitted) => recorded.extend(submitted),
                 Err(why) if recorded.is_empty() => return Err(why),

@@ -80,8 +80,8 @@ impl Limited {
             holder.confirm_by_cluster().await?;
         }
         let awaits_grant = matches!(query, Query::AwaitClaim { .. });
-        // For these queries, a missing task is no error. If the task is recorded meanwhile, the response is filtered.
-        let may_be_missing = matches!(query, Query::Details(..) | Query::Describe { .. });
+        // For this query, a missing task is no error. If the task is recorded meanwhile, the response is filtered.
+        let may_be_missing = matches!(query, Query::Details(..));
         let (mut reading, unnamed) = CheckedRead::begin(&holder.access, query).map_err(denied)?;
         for object in unnamed {
             match self.check_with(object, consistency, timeout).await {

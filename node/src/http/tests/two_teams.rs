@@ -69,7 +69,7 @@ impl TwoTeams {
             Query::Tasks { after: TaskId(0), limit: 3 },
             Query::List(List { prefix: "bravo.".into(), limit: 100, ..List::default() }),
             Query::Counter("bravo.count".into()),
-            Query::Schedule("bravo.nightly".into()),
+            Query::ScheduleDetails(protocol::state::ScheduleRange::Named("bravo.nightly".into())),
             Query::Limit("bravo.db".into()),
             Query::Jobs(JobQuery::Job(JobRef::new("bravo.frames", None))),
             Query::Kinds { after: Some("b".into()), limit: 100 },

@@ -154,7 +154,7 @@ impl History {
                 }
                 specs.push(spec);
             }
-            specs.truncate(fitting(&specs, version));
+            specs.truncate(fitting(&specs));
             specs
         })
     }

@@ -137,7 +137,8 @@ impl History {
             let mut spec = TaskSpec::new(dice.pick(&[KINDS[0], KINDS[0], KINDS[1]]), value(call, place));
             (spec.priority, spec.backoff) = (dice.between(0, 4) as i32 - 2, Duration::from_millis(10));
             if dice.happens(500) {
-                spec.set_tenant(format!("tenant {}", dice.between(0, 2)));
+                spec.needs
+                    .insert(protocol::state::migration::TENANT_LABEL.into(), format!("tenant {}", dice.between(0, 2)));
             }
             specs.push(spec);
             let span = Duration::from_millis(dice.between(1, 4_000));
@@ -175,14 +176,15 @@ impl History {
         (call, CallWork::Write(Operation::submit(tasks.collect())), Duration::from_secs(5))
     }
 
-    /// Draws a proposal of ticks, a new one or an old one, or a schedule: a new one or a change.
+    /// Draws a new schedule, or a change of the one that is due first.
     fn tick(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Option<Call> {
-        let Answer::Agenda(agenda) = oracle.state.query(&Query::Agenda) else { return None };
-        let changed = agenda.ticks.first().filter(|_| dice.happens(150));
-        if changed.is_some() || (agenda.ticks.len() < SCHEDULES_MAX && dice.happens(300)) {
+        let mut active = Vec::from_iter(schedules(&oracle.state).into_values().filter(|it| !it.is_paused));
+        active.sort_by_key(|it| it.next);
+        let changed = active.first().filter(|_| dice.happens(150));
+        if changed.is_some() || (active.len() < SCHEDULES_MAX && dice.happens(300)) {
             let (name, timing, first_ms) = match changed {
                 // The dates stay as they are, so the tick that is expected must remain, although a later one is named.
-                Some(tick) => (tick.name.clone(), tick.timing.clone(), 20_000),
+                Some(tick) => (tick.name.clone(), tick.schedule.timing.clone(), 20_000),
                 None => {
                     let timing = Timing::Every(Duration::from_secs(dice.between(4, 20)));
                     (format!("schedule {}", self.number()), timing, 1_000)
@@ -199,11 +201,7 @@ impl History {
             let next = UnixTime(date.0 + first_ms);
             return Some(self.order(who, Operation::Schedule(ScheduleOperation::Define { name, schedule, next })));
         }
-        let old = self.proposed.clone().filter(|_| dice.happens(400));
-        let due = || agenda.ticks.iter().find_map(|tick| tick.due(date, |_, _, _| None));
-        let proposal = old.or_else(due)?;
-        self.proposed = Some(proposal.clone());
-        Some(self.order(who, Operation::Schedule(proposal)))
+        None
     }
 
     /// Draws a change of one setting. All callers take the first schedule, so that their changes meet.
@@ -215,9 +213,7 @@ impl History {
 
     /// Draws an order of an operator for one of the schedules.
     fn steer(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Option<Call> {
-        let Answer::Schedules(all) = oracle.state.query(&Query::Schedules { after: None, limit: 100 }) else {
-            return None;
-        };
+        let all = Vec::from_iter(schedules(&oracle.state).into_values());
         let schedule = all.get(dice.between(0, all.len().checked_sub(1)? as u64) as usize)?;
         let name = schedule.name.clone();
         let operation = match dice.between(0, 9) {
@@ -329,8 +325,7 @@ impl Oracle {
     /// Follows a new or changed schedule, and checks its next tick (D11).
     fn follow_schedule(&mut self, name: &str, timing: &Timing, next: UnixTime) -> Verdict {
         let expected = self.ticks.set(name, timing, next);
-        let Answer::Schedules(found) = self.state.query(&Query::Schedule(name.to_owned())) else { return Ok(()) };
-        match found.first().map(|schedule| schedule.next) {
+        match schedules(&self.state).get(name).map(|schedule| schedule.next) {
             Some(next) if next == expected => Ok(()),
             next => Err(format!("D11 the next tick of {name} is {next:?}, and {expected} must not be lost")),
         }

@@ -66,11 +66,11 @@ impl Oracle {
     /// Returns the undo record that has become this task. It must be the last one of its attempt, and no other undo
     /// task of this attempt may be left.
     pub fn undone_by(&mut self, id: TaskId) -> Result<TaskSpec, String> {
-        let described = match self.state.query(&Query::Describe { tasks: vec![id], with_input: true }) {
-            Answer::Descriptions(found) => found.into_iter().flatten().next(),
+        let described = match self.state.query(&Query::Details(vec![id], protocol::state::TaskPart::Input)) {
+            Answer::Details(found) => found.into_iter().flatten().next(),
             _ => None,
         };
-        let spec = described.ok_or_else(|| format!("I4 {id} was recorded and has no record"))?.spec;
+        let spec = described.ok_or_else(|| format!("I4 {id} was recorded and has no record"))?.definition.spec;
         let Some((task, undoing)) = self.undo.0.iter_mut().find(|(_, undoing)| undoing.left.contains(&spec)) else {
             return Err(format!("D12 {id} was recorded, and no client and no attempt without a result needs it"));
         };

@@ -16,7 +16,7 @@ use protocol::client::{CallError, CallWork, Consistency};
 use protocol::state::dice::Dice;
 use protocol::state::{
     self, About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Purge, Put, Query, RefusalCode,
-    Refused, RosterChange, ScheduleOperation, TaskFilter, TaskRange, TaskSpec,
+    Refused, RosterChange, TaskFilter, TaskRange, TaskSpec,
 };
 use protocol::{Incarnation, Revision, SessionId, TaskId};
 
@@ -60,8 +60,6 @@ pub struct History {
     pub answered: u64,
     /// Purges that have visited only a part of the tasks, and continue here.
     pub(crate) purges: Vec<Purge>,
-    /// The last proposal of ticks, which may come again.
-    pub(crate) proposed: Option<ScheduleOperation>,
     /// The time from which on writes of keys are timed.
     pub timed_from: u64,
     /// The longest time that such a write took, in nanoseconds.
@@ -143,7 +141,6 @@ impl History {
             witness: Witness::default(),
             answered: 0,
             purges: Vec::new(),
-            proposed: None,
             timed_from: u64::MAX,
             slowest: 0,
             given_up: BTreeSet::new(),

@@ -7,7 +7,6 @@ use protocol::state::{
     ClusterChange, Command, GpuSet, LiveTask, MasterCommand, MasterView, Outcome, ReleaseCause, Requirements, State,
 };
 use protocol::types::{ClusterTime, JobId};
-use protocol::version::Version;
 use protocol::waits::{TaskWait, Unfit};
 use protocol::{Epoch, NodeId, SessionId, TaskId};
 
@@ -120,7 +119,7 @@ impl BlameLaws {
         let peers = view.tasks.iter().filter(|peer| Work::of(&need_of(peer)) == Work::of(&need));
         let settled = peers.filter_map(|peer| peer.assigned).filter(|grant| grant.since + LAG < view.time);
         settled.filter_map(|grant| view.nodes.iter().find(|it| it.session == grant.session)).any(|it| {
-            let is_drained = pauses.drains(it.node, it.outside.as_ref(), Version::NEWEST);
+            let is_drained = pauses.drains(it.node, it.outside.as_ref());
             let is_tried =
                 self.failed.iter().any(|failure| failure.worker == it.node && failure.work.kind == need.kind)
                     || task

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::state::{
-    Answer, ClusterChange, Command, Missed, Operation, Query, ScheduleOperation, ScheduleView, Skips, State, Timing,
+    Answer, ClusterChange, Command, Missed, Operation, Query, ScheduleDetails, ScheduleOperation, ScheduleRange, Skips,
+    State, Timing,
 };
 use protocol::version::Version;
 use protocol::{ClusterTime, UnixTime};
@@ -25,8 +26,8 @@ pub struct Dates {
     returned: BTreeSet<String>,
 }
 
-/// All schedules with their skipped dates, by name.
-pub type Schedules = BTreeMap<String, (ScheduleView, Skips)>;
+/// All schedules, by name.
+pub type Schedules = BTreeMap<String, ScheduleDetails>;
 
 impl Oracle {
     /// Checks that an entry begins with the date, from the floor on.
@@ -63,8 +64,9 @@ impl Oracle {
         let Command::Ticks(due) = command else { return Ok(()) };
         let now = self.state.date().ok_or("D16 dates were decided without the date")?;
         let (mut least, mut expected) = (0, 0);
-        for (name, (view, skips)) in schedules(&self.state) {
-            let (old, old_skips) = &before[&name];
+        for (name, view) in schedules(&self.state) {
+            let old = &before[&name];
+            let (skips, old_skips) = (view.skips.unwrap_or_default(), &old.skips.unwrap_or_default());
             self.ticks.move_on(&name, view.next);
             if view.next < old.next {
                 self.dates.returned.insert(name.clone());
@@ -108,7 +110,7 @@ impl Oracle {
 /// Checks that a leader with this date lets no interval wait for much longer than itself (D51).
 pub fn intervals_return(state: &State, now: UnixTime) -> Verdict {
     let returns = state.dates_ahead(None, now, |_, _, _| None).0;
-    for (name, (view, _)) in schedules(state) {
+    for (name, view) in schedules(state) {
         let Timing::Every(span) = view.schedule.timing else { continue };
         let next = returns.iter().find(|due| due.name == name).map_or(view.next, |due| due.next);
         let latest_ms = now.0 + span.as_millis() as u64 * 3 / 2 + 5_000;
@@ -136,7 +138,7 @@ pub fn no_change_is_lost(command: &Command, answer: &Answer, before: &Schedules,
         return Ok(());
     };
     let raises = |all: &Schedules| {
-        let task = &all.get(name)?.0.schedule.task;
+        let task = &all.get(name)?.schedule.task.spec;
         Some(i64::from(task.priority) + task.keep.as_secs().cast_signed())
     };
     match (raises(before), raises(&schedules(state))) {
@@ -147,9 +149,8 @@ pub fn no_change_is_lost(command: &Command, answer: &Answer, before: &Schedules,
 
 /// Returns all schedules of a state.
 pub fn schedules(state: &State) -> Schedules {
-    let views: Vec<ScheduleView> = content(state.query(&Query::Schedules { after: None, limit: 1_000 }));
-    let skips: Vec<Skips> = content(state.query(&Query::Skips(views.iter().map(|view| view.name.clone()).collect())));
-    views.into_iter().zip(skips).map(|(view, skips)| (view.name.clone(), (view, skips))).collect()
+    let all: Vec<ScheduleDetails> = content(state.query(&Query::ScheduleDetails(ScheduleRange::page(None, 1_000))));
+    all.into_iter().map(|view| (view.name.clone(), view)).collect()
 }
 
 /// Returns the content of a response.

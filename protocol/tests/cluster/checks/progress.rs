@@ -195,7 +195,7 @@ fn could_run(need: &Requirements, view: &MasterView, workers: &[LiveWorker]) -> 
         with_slot.is_some_and(|it| has_spare(need, it, session, view))
     };
     let pauses = view.waiting.pauses();
-    let is_drained = |it: &NodeSession| pauses.drains(it.node, it.outside.as_ref(), protocol::version::Version::NEWEST);
+    let is_drained = |it: &NodeSession| pauses.drains(it.node, it.outside.as_ref());
     let fit = view.nodes.iter().filter(|session| need.is_met_by(&session.offer) && !is_drained(session));
     let (with_room, busy): (Vec<_>, Vec<_>) = fit.partition(has_room);
     let never_fails = need.kind == KINDS[0];

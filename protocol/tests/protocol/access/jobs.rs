@@ -222,9 +222,8 @@ fn only_a_submitter_of_its_kind_sees_the_inputs_of_a_schedule() {
 
     let observer = Access { role: ClientRole::Observer, prefix: String::new() };
     for (access, is_shown) in [(observer, false), (team("a/"), false), (team(""), true)] {
-        for query in [Query::Schedule("a/nightly".into()), Query::ScheduleDetails(ScheduleRange::page(None, 1))] {
-            let seen = format!("{:?}", read(&state, &access, query).0);
-            assert_eq!([seen.contains("a/nightly"), seen.contains("secret")], [true, is_shown], "{seen}");
-        }
+        let query = Query::ScheduleDetails(ScheduleRange::page(None, 1));
+        let seen = format!("{:?}", read(&state, &access, query).0);
+        assert_eq!([seen.contains("a/nightly"), seen.contains("secret")], [true, is_shown], "{seen}");
     }
 }

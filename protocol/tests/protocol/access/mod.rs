@@ -32,7 +32,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 157] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 147] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -135,19 +135,10 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 157] = [
     ("RequestBody::Read::Task", Observer, LookedUp),
     ("RequestBody::Read::Await", Observer, LookedUp),
     ("RequestBody::Read::TaskOutcome", Observer, LookedUp),
-    ("RequestBody::Read::Plan", Observer, LookedUp),
-    ("RequestBody::Read::Schedules", Observer, Refused),
-    ("RequestBody::Read::Schedule", Observer, Refused),
-    ("RequestBody::Read::Agenda", Observer, Refused),
     ("RequestBody::Read::Limits", Observer, Refused),
     ("RequestBody::Read::Limit", Observer, Refused),
-    ("RequestBody::Read::LimitWait", Observer, LookedUp),
-    ("RequestBody::Read::Unmet", Observer, LookedUp),
-    ("RequestBody::Read::Stopping", Observer, LookedUp),
     ("RequestBody::Read::Runners", Observer, LookedUp),
     ("RequestBody::Read::Checkpoint", Observer, LookedUp),
-    ("RequestBody::Read::Progress", Observer, LookedUp),
-    ("RequestBody::Read::Skips", Observer, Refused),
     ("RequestBody::Read::Calendar", Observer, Allowed),
     ("RequestBody::Read::OutsideWorkers", Observer, Allowed),
     ("RequestBody::Read::OutsideAttempts", Observer, Allowed),
@@ -191,7 +182,6 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 157] = [
     // Only the token with this hash. All tokens need an admin.
     ("RequestBody::Read::Tokens", Observer, Allowed),
     // With the inputs of the tasks.
-    ("RequestBody::Read::Describe", Submitter, LookedUp),
     // The consistency of a read makes no difference. These read a task.
     ("RequestBody::Read::Linearizable", Observer, LookedUp),
     ("RequestBody::Read::Stale", Observer, LookedUp),

@@ -225,15 +225,10 @@ fn the_limits_of_others_are_hidden_in_an_own_task() {
     let limits = TaskLimits { names: ["b/bank".to_owned()].into(), one_per: Some("b/customer".into()) };
     let plans = (0..2).map(|place| (place, TaskPlan { limits: limits.clone(), ..TaskPlan::default() })).collect();
     let state = state_after([Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a/x", ""); 2], plans }]);
-    for query in [
-        Query::Details(vec![TaskId(2)], protocol::state::TaskPart::View),
-        Query::LimitWait(TaskId(2)),
-        Query::Describe { tasks: vec![TaskId(2)], with_input: false },
-    ] {
-        assert!(format!("{:?}", read(&state, &team(""), query.clone())).contains("b/customer"));
-        let shown = format!("{:?}", read(&state, &team("a/"), query));
-        assert!(shown.contains("(hidden)") && !shown.contains("b/"), "{shown}");
-    }
+    let query = Query::Details(vec![TaskId(2)], protocol::state::TaskPart::View);
+    assert!(format!("{:?}", read(&state, &team(""), query.clone())).contains("b/customer"));
+    let shown = format!("{:?}", read(&state, &team("a/"), query));
+    assert!(shown.contains("(hidden)") && !shown.contains("b/"), "{shown}");
 }
 
 #[test]

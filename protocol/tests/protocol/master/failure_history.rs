@@ -124,7 +124,7 @@ fn beside_other_work_the_only_task_that_fails_waits_once() {
     let (mut bench, mut other) = (Bench::with_workers(&[(B, 1), (C, 1)]), echo());
     let task = bench.submit(TaskSpec { retries: 2, ..eager() });
     bench.settle();
-    other.set_tenant("other");
+    other.needs.insert(protocol::state::migration::TENANT_LABEL.into(), "other".into());
     bench.submit(other);
     bench.settle();
     bench.finish(task, failed());
@@ -135,9 +135,9 @@ fn beside_other_work_the_only_task_that_fails_waits_once() {
 #[test]
 fn last_tries_wait_five_minutes_for_a_worker_with_other_work_or_a_waiting_parent() {
     for (tenant, memory) in [("other", 0), ("own", 1)] {
-        let spec = |tenant| {
+        let spec = |tenant: &str| {
             let mut spec = TaskSpec { retries: 1, ..eager() };
-            spec.set_tenant(tenant);
+            spec.needs.insert(protocol::state::migration::TENANT_LABEL.into(), tenant.into());
             spec
         };
         let mut bench = Bench::new();
@@ -275,7 +275,7 @@ fn the_failures_of_one_tenant_bar_no_other() {
     run_tasks(&mut bench, 3, &eager(), B);
     let own = TaskSpec { retries: 0, ..echo() };
     let mut other = own.clone();
-    other.set_tenant("other");
+    other.needs.insert(protocol::state::migration::TENANT_LABEL.into(), "other".into());
     let tasks = bench.submit_all(vec![own.clone(), own, other.clone(), other]);
     bench.settle();
     assert_eq!(bench.tasks_on(B), tasks[2..]);
@@ -287,7 +287,7 @@ fn the_failures_of_one_tenant_bar_no_other() {
 fn a_new_master_does_not_blame_other_work_for_the_failures_of_a_tenant() {
     let (mut bench, mut broken) = (Bench::new(), eager());
     bench.greet_both();
-    broken.set_tenant("other");
+    broken.needs.insert(protocol::state::migration::TENANT_LABEL.into(), "other".into());
     run_tasks(&mut bench, 3, &broken, B);
     bench.live(&[B, C], LAN.renewal);
     assert!(bench.failing(B).is_some());

@@ -2,7 +2,7 @@
 
 use protocol::master::inspection::node_ttl;
 use protocol::state::bounds::{MAX_NODES, MAX_TTL};
-use protocol::state::{ImageRestorer, NodeSession, NodeView, Query, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
+use protocol::state::{ImageRestorer, NodeSession, Query, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
 use protocol::wire;
 
 use super::*;
@@ -18,7 +18,6 @@ fn all_nodes_with_twenty_kinds_are_listed_and_outlast_a_snapshot_and_a_slow_fail
     let sent = wire::encode(&listed, wire::MAX_ENCODED).unwrap();
     let views = Vec::<WorkerView>::try_from(wire::decode::<Answer>(&sent, wire::MAX_ENCODED).unwrap()).unwrap();
     assert_eq!(views.len(), MAX_NODES);
-    assert_eq!(WorkerView::sum(&views), NodeView::sum(&Vec::<NodeView>::try_from(listed.clone()).unwrap()));
     assert_eq!(bench.state.query(&Query::OLDEST_NODE), Answer::Nodes(views[..1].to_vec()));
     for kind in ["billing/reports.monthly-7", "unknown"] {
         assert_eq!(bench.state.query(&Query::Offering(kind.into())), Answer::Nodes(views[..1].to_vec()));

@@ -433,7 +433,7 @@ fn old_tasks_have_their_turns_within_one_placement_too() {
 /// Returns a task of this tenant.
 fn of_tenant(tenant: &str) -> TaskSpec {
     let mut spec = echo();
-    spec.set_tenant(tenant);
+    spec.needs.insert(protocol::state::migration::TENANT_LABEL.into(), tenant.into());
     spec
 }
 

@@ -13,12 +13,13 @@
 //!     pub struct Example {
 //!         pub name: String,                     // required, and always encoded
 //!     } and {
-//!         1, V8 => pub tenant: Option<String>,  // field number 1, since cluster version 8
+//!         1 => pub tenant: Option<String>,      // field number 1
+//!         2, V12 => pub owner: Option<String>,  // field number 2, since cluster version 12
 //!     }
 //! }
 //! ```
 //!
-//! That gives an ordinary struct with both fields, `Example::new(name)`, and the encoding. The struct also gets the
+//! That gives an ordinary struct with these fields, `Example::new(name)`, and the encoding. The struct also gets the
 //! field `unknown`, which keeps the items of the list that this build does not know. Read `Fields`, the list, and the
 //! trait `Numbered` first, because the macros only call them for each field.
 //!
@@ -41,15 +42,15 @@ use crate::version::Version;
 use crate::wire::{self, WireError};
 use crate::{Refusal, RefusalCode, Refused};
 
-/// Declares a record. Its required fields never change. Each further field has a number that is never used again, the
-/// cluster version that introduced it, and a type with a default.
+/// Declares a record. Its required fields never change. Each further field has a number that is never used again, and a
+/// type with a default. A field that is newer than the floor also names its cluster version.
 macro_rules! numbered {
     (
         $(#[$attribute:meta])*
         $visibility:vis struct $name:ident {
             $($(#[$required_doc:meta])* $required_visibility:vis $required:ident: $required_type:ty,)*
         } and {
-            $($(#[$doc:meta])* $number:literal, $since:ident => $field_visibility:vis $field:ident: $type:ty,)*
+            $($(#[$doc:meta])* $number:literal $(, $since:ident)? => $field_visibility:vis $field:ident: $type:ty,)*
         }
     ) => {
         $(#[$attribute])*
@@ -78,7 +79,7 @@ macro_rules! numbered {
             #[deny(unreachable_patterns, reason = "two fields have the same number")]
             fn version_of(number: u16) -> Option<$crate::version::Version> {
                 match number {
-                    $($number => Some($crate::version::Version::$since),)*
+                    $($number => Some($crate::version::Version::FLOOR$(.max($crate::version::Version::$since))?),)*
                     _ => None,
                 }
             }
@@ -171,7 +172,7 @@ pub(crate) fn field_size<T: Serialize + Default + PartialEq>(value: &T) -> usize
 
 /// A record with numbered fields. The methods do not look into nested records.
 pub(crate) trait Numbered {
-    /// Returns the cluster version that introduced a field, if this build knows it.
+    /// Returns the first cluster version that accepts a field, if this build knows it.
     fn version_of(number: u16) -> Option<Version>;
 
     /// Encodes the numbered fields that are set.
@@ -183,7 +184,7 @@ pub(crate) trait Numbered {
     /// Returns the first cluster version that has all fields that are set.
     fn fields_since(&self) -> Version {
         let since = |number| Self::version_of(number).unwrap_or(Version::NEWEST.next());
-        self.fields().numbers().map(since).max().unwrap_or_default()
+        self.fields().numbers().map(since).fold(Version::FLOOR, Ord::max)
     }
 
     /// Refuses a field that this build does not know.

@@ -10,7 +10,7 @@ numbered! {
     struct Early {
         id: u64,
     } and {
-        2, V3 => name: String,
+        2 => name: String,
     }
 }
 
@@ -19,8 +19,8 @@ numbered! {
     struct Late {
         id: u64,
     } and {
-        2, V3 => name: String,
-        1, V5 => memory: Option<u64>,
+        2 => name: String,
+        1, NEWEST => memory: Option<u64>,
     }
 }
 
@@ -37,7 +37,10 @@ fn a_new_field_changes_nothing_until_it_is_set() {
     let unused = Late { memory: None, ..late() };
     assert_eq!(bytes(&unused), [1, 7, 1, 2, 3, 1, 1, b'a']);
     assert_eq!(bytes(&unused), bytes(&Early { name: "a".into(), ..Early::new(7) }));
-    assert_eq!([Late::new(7), unused, late()].map(|it| it.fields_since()), [Version::FIRST, Version::V3, Version::V5]);
+    assert_eq!(
+        [Late::new(7), unused, late()].map(|it| it.fields_since()),
+        [Version::FLOOR, Version::FLOOR, Version::NEWEST]
+    );
 }
 
 #[test]

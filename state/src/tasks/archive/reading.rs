@@ -148,7 +148,7 @@ impl ArchiveRead {
 
         // Run the ordinary query on the copy.
         let mut query = self.query.clone();
-        if let Query::Details(tasks, _) | Query::Describe { tasks, .. } = &mut query {
+        if let Query::Details(tasks, _) = &mut query {
             // The query is shortened to the tasks that were handled above.
             tasks.truncate(handled);
         }
@@ -266,7 +266,7 @@ impl Tasks {
                 (Some(*task), &[])
             }
             Query::Steps(query) | Query::NewSteps(query, _) => (Some(query.task), &[]),
-            Query::Details(tasks, _) | Query::Describe { tasks, .. } => (None, tasks),
+            Query::Details(tasks, _) => (None, tasks),
             // `TaskWithKey` means the task that holds the key, or else the newest task or replay that was submitted
             // with it. `NewestWithKey` means the latter. But `newest_with_key` finds only tasks in memory, so an
             // archived holder is loaded first.
@@ -282,7 +282,7 @@ impl Tasks {
 
 /// Returns true if a query asks only for a few facts about each of its tasks.
 fn is_summary(query: &Query) -> bool {
-    matches!(query, Query::Details(_, TaskPart::Brief | TaskPart::Notable | TaskPart::Row) | Query::Describe { .. })
+    matches!(query, Query::Details(_, TaskPart::Brief | TaskPart::Notable | TaskPart::Row))
 }
 
 /// Takes the record of a task from its first frames.

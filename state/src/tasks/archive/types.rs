@@ -85,36 +85,36 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct ArchiveStats {} and {
         /// True if finished tasks move to disk.
-        1, V10 => pub is_on: bool,
+        1 => pub is_on: bool,
         /// The number of archived tasks.
-        2, V10 => pub tasks: u64,
+        2 => pub tasks: u64,
         /// Their size on the disk of each voter, in bytes.
-        3, V10 => pub bytes: u64,
+        3 => pub bytes: u64,
         /// The part of that size that belongs to tasks whose retention period has passed, in bytes.
-        4, V10 => pub retained_bytes: u64,
+        4 => pub retained_bytes: u64,
         /// The limit of `retained_bytes`.
-        5, V10 => pub retained_limit: u64,
+        5 => pub retained_limit: u64,
         /// The time after its end for which a task with the default retention period stays readable.
-        6, V10 => pub retention: Duration,
+        6 => pub retention: Duration,
         /// The memory that the archive takes, in bytes: its index, the idempotency keys of its tasks, and the tasks
         /// that are not on disk yet. It counts against the quota.
-        7, V10 => pub memory_bytes: u64,
+        7 => pub memory_bytes: u64,
         /// The time for which tasks have waited for a quorum to store them, if that is more than ten seconds.
-        8, V10 => pub stalled_for: Option<Duration>,
+        8 => pub stalled_for: Option<Duration>,
         /// The time at which the last task finished that the size limit has removed early, before `retention` had
         /// passed.
-        9, V10 => pub trimmed_until: Option<ClusterTime>,
+        9 => pub trimmed_until: Option<ClusterTime>,
         /// The number that the next bundle gets.
-        10, V10 => pub next_bundle: u64,
+        10 => pub next_bundle: u64,
         /// The number of archived tasks of which no voter has an intact copy, as far as the answering node knows.
-        11, V11 => pub lost_tasks: u64,
+        11 => pub lost_tasks: u64,
         /// The number of their files.
-        12, V11 => pub lost_files: u64,
+        12 => pub lost_files: u64,
         /// The first few of these files.
-        13, V11 => pub first_lost_files: Vec<FileName>,
+        13 => pub first_lost_files: Vec<FileName>,
         /// The memory of the dead tasks that are kept for a replay instead of being archived, in bytes. It counts
         /// against no quota, because these tasks are evicted for other data.
-        14, V11 => pub dead_task_bytes: u64,
+        14 => pub dead_task_bytes: u64,
     }
 }
 

@@ -13,19 +13,19 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct TaskChanges {} and {
         /// Resource amounts by name. Zero removes a resource.
-        1, V9 => pub resources: BTreeMap<String, u64>,
+        1 => pub resources: BTreeMap<String, u64>,
         /// The retries, their delays and the time limit.
-        2, V9 => pub policy: PolicyChoices,
+        2 => pub policy: PolicyChoices,
         /// The priority.
-        3, V9 => pub priority: Option<i32>,
+        3 => pub priority: Option<i32>,
         /// The labels that a worker must have. `None` removes one.
-        4, V9 => pub needs: BTreeMap<String, Option<String>>,
+        4 => pub needs: BTreeMap<String, Option<String>>,
         /// The headers. `None` removes one.
-        5, V9 => pub headers: BTreeMap<String, Option<String>>,
+        5 => pub headers: BTreeMap<String, Option<String>>,
         /// The tenant.
-        6, V9 => pub tenant: Option<String>,
+        6 => pub tenant: Option<String>,
         /// The retention period of the record.
-        7, V9 => pub keep: Option<Duration>,
+        7 => pub keep: Option<Duration>,
     }
 }
 

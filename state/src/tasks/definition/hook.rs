@@ -32,24 +32,24 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct FailureNotice {} and {
         /// The schedule whose run has failed.
-        1, V8 => pub schedule: Option<String>,
+        1 => pub schedule: Option<String>,
         /// The job that has failed.
-        2, V8 => pub job: Option<String>,
+        2 => pub job: Option<String>,
         /// The failed task: the task that has the hook, the run of the schedule, or one dead task of the job.
-        3, V8 => pub task: Option<TaskId>,
+        3 => pub task: Option<TaskId>,
         /// The error message of that task, at most 1 KiB.
-        4, V8 => pub error: String,
+        4 => pub error: String,
         /// True if that task was lost, and so has no error message.
-        5, V8 => pub is_lost: bool,
+        5 => pub is_lost: bool,
         /// The number of dead tasks.
-        6, V8 => pub failed: u64,
+        6 => pub failed: u64,
         /// The total number of tasks. It is 1 for the run of a schedule.
-        7, V8 => pub total: u64,
+        7 => pub total: u64,
         /// True if the run has not failed, but still had no worker at the next scheduled time (N7 in
         /// `docs/internals/rules.md`).
-        8, V9 => pub has_no_worker: bool,
+        8 => pub has_no_worker: bool,
         /// True if the hook may read the record of that task (N8).
-        9, V9 => pub may_read: bool,
+        9 => pub may_read: bool,
     }
 }
 

@@ -253,13 +253,10 @@ impl PackedOptions {
     /// Returns the first cluster version that has all entries.
     pub(crate) fn since(&self) -> Version {
         let since = |entry: &OptionEntry| match entry {
-            OptionEntry::Tenant(_) | OptionEntry::Trace(_) | OptionEntry::AttachedTo(_) | OptionEntry::ReplayOf(_) => {
-                Version::V4
-            }
-            OptionEntry::TraceState(_) => Version::V5,
-            OptionEntry::Numbered(options) => options.fields_since().max(Version::V8),
+            OptionEntry::Numbered(options) => options.fields_since(),
+            _ => Version::FLOOR,
         };
-        self.0.iter().map(since).max().unwrap_or_default()
+        self.0.iter().map(since).fold(Version::FLOOR, Ord::max)
     }
 
     /// Refuses options that are repeated, in the wrong entry, or invalid.

@@ -37,15 +37,15 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct PolicyChoices {} and {
         /// The number of retries.
-        1, V8 => pub retries: Option<u32>,
+        1 => pub retries: Option<u32>,
         /// The time limit of one attempt.
-        2, V8 => pub timeout: Option<Duration>,
+        2 => pub timeout: Option<Duration>,
         /// The delay before the first retry.
-        3, V8 => pub backoff: Option<Duration>,
+        3 => pub backoff: Option<Duration>,
         /// The longest delay.
-        4, V8 => pub backoff_max: Option<Duration>,
+        4 => pub backoff_max: Option<Duration>,
         /// The random part of a delay.
-        5, V8 => pub jitter: Option<Jitter>,
+        5 => pub jitter: Option<Jitter>,
     }
 }
 
@@ -179,15 +179,7 @@ const PATIENT_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Operation;
     use crate::types::TaskId;
-    use crate::version::Version;
-
-    fn task(change: impl FnOnce(&mut PolicyChoices)) -> TaskDefinition {
-        let mut task = TaskDefinition::from(TaskSpec::new("a", ""));
-        task.choose(change);
-        task
-    }
 
     #[test]
     fn pauses_fill_the_range_of_their_jitter_up_to_the_maximum() {
@@ -203,16 +195,6 @@ mod tests {
             let pauses =
                 (1..2_000).map(|id| policy.pause(Attempt { task: TaskId(id), number: 1 }, failures).as_millis());
             assert_eq!(pauses.clone().min().zip(pauses.max()), Some(range_ms), "{jitter:?} after {failures}");
-        }
-    }
-
-    #[test]
-    fn an_old_cluster_takes_all_choices_that_it_can_follow() {
-        let submit = |task| Operation::submit(vec![task]);
-        assert_eq!(submit(task(|it| it.retries = Some(5))).since(), Version::FIRST);
-        for version in [Version::FIRST, Version::V7] {
-            assert!(submit(task(|it| it.retries = Some(3))).downgraded(version).is_some());
-            assert_eq!(submit(task(|it| it.jitter = Some(Jitter::Full))).downgraded(version), None);
         }
     }
 }

@@ -31,7 +31,6 @@ use crate::outside::Outside;
 use crate::roster::reserve::MAX_NODE_SESSIONS;
 use crate::tasks::Tasks;
 use crate::types::{NodeId, Revision, TaskId};
-use crate::version::Version;
 use crate::{Answer, Refused, TaskSpec};
 
 /// An order of an operator. Repeating one has no further effect. Each is answered with [`Answer::Ok`].
@@ -123,12 +122,12 @@ impl Pauses {
     }
 
     /// Returns true if a worker gets no attempts, because of an order for itself or for its node. `outside` is set for
-    /// an external worker, and names the node through which it fetches tasks.
+    /// an external worker, and names the node through which it fetches tasks. A worker that cannot move would lose its
+    /// attempts when that node stops.
     #[doc(hidden)]
     #[must_use]
-    pub fn drains(&self, worker: NodeId, outside: Option<&Outside>, version: Version) -> bool {
-        self.is_drained(worker)
-            || outside.is_some_and(|it| self.is_drained(it.via) && it.program.is_drained_with_node(version))
+    pub fn drains(&self, worker: NodeId, outside: Option<&Outside>) -> bool {
+        self.is_drained(worker) || outside.is_some_and(|it| self.is_drained(it.via) && !it.program.can_move)
     }
 
     /// Returns the order for a kind of task, if there is one.

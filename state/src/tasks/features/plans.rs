@@ -442,11 +442,6 @@ impl Tasks {
         self.plans.set_date(date, now);
     }
 
-    /// Returns true if a task waits for a date, or has one as its deadline.
-    pub(crate) fn has_dates(&self) -> bool {
-        [&self.plans.starts, &self.plans.deadlines].into_iter().any(|index| index.range(FIRST_DATE..).next().is_some())
-    }
-
     /// Returns the plan of a task, if it has one that is not fulfilled yet. A task whose last attempt is being undone
     /// waits for the undo task.
     pub(crate) fn plan_of(&self, id: TaskId) -> Option<PlanView> {

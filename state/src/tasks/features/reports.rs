@@ -82,17 +82,17 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub(crate) struct Notes {} and {
         /// The task for which its live attempt waits.
-        1, V8 => pub(in crate::tasks) awaits: Option<TaskId>,
+        1 => pub(in crate::tasks) awaits: Option<TaskId>,
         /// The warning about its result.
-        2, V8 => pub(in crate::tasks) warning: Option<String>,
+        2 => pub(in crate::tasks) warning: Option<String>,
         /// Its output until it was cancelled.
-        3, V8 => pub(in crate::tasks) output: Option<Bytes>,
+        3 => pub(in crate::tasks) output: Option<Bytes>,
         /// The retry delay that its live attempt has requested, in case it fails.
-        4, V8 => pub(in crate::tasks) retry_after: Option<Duration>,
+        4 => pub(in crate::tasks) retry_after: Option<Duration>,
         /// True if it is a member of a job, and a client has saved its output.
-        5, V9 => pub(in crate::tasks) is_delivered: bool,
+        5 => pub(in crate::tasks) is_delivered: bool,
         /// The cause that its worker has given for its failure.
-        6, V10 => failure: Option<FailureCause>,
+        6 => failure: Option<FailureCause>,
     }
 }
 

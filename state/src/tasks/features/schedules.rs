@@ -12,9 +12,9 @@
 //! definition with its progress, and `Schedules`, whose `execute` applies the operations. `Schedule` is the older form
 //! of `ScheduleDefinition`, and `ScheduleDefinition::verbatim` converts it without changing anything.
 //!
-//! In the `numbered!` macro, the fields after `and` are optional, and `3, V8 =>` gives a field's number and the cluster
-//! version that introduced it. `check_known` refuses a value with a field that this build does not know. A record's
-//! *weight* is the size that it counts for in the quota.
+//! In the `numbered!` macro, the fields after `and` are optional, and `3 =>` gives a field's number. `check_known`
+//! refuses a value with a field that this build does not know. A record's *weight* is the size that it counts for in
+//! the quota.
 //!
 //! # Invariants
 //!
@@ -92,13 +92,13 @@ numbered! {
         pub task: TaskDefinition,
     } and {
         /// The behaviour if a tick is due while the task of an earlier tick has not finished.
-        1, V3 => pub overlap: Overlap,
+        1 => pub overlap: Overlap,
         /// The behaviour for ticks that are late.
-        2, V3 => pub missed: Missed,
+        2 => pub missed: Missed,
         /// The task that each failed or lost run submits.
-        3, V8 => pub on_failure: Option<Box<Hook>>,
+        3 => pub on_failure: Option<Box<Hook>>,
         /// The application whose code declares the schedule, and whose deployments replace or remove it.
-        4, V10 => pub app: Option<String>,
+        4 => pub app: Option<String>,
     }
 }
 
@@ -201,26 +201,6 @@ pub enum ScheduleOperation {
     },
 }
 
-/// A schedule, as users see it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ScheduleView {
-    /// The name.
-    pub name: String,
-    /// The schedule.
-    pub schedule: Schedule,
-    /// True if it submits no tasks until it is resumed.
-    pub is_paused: bool,
-    /// Its next tick.
-    pub next: UnixTime,
-    /// The last tick that was due.
-    pub last_tick: Option<UnixTime>,
-    /// The last task that it submitted. Its record may have expired.
-    pub last_task: Option<TaskId>,
-    /// Number of ticks that submitted no task: they were missed, the task of an earlier one had not ended, or its kind
-    /// accepted no new tasks.
-    pub skipped: u64,
-}
-
 /// All schedules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Schedules {
@@ -242,18 +222,18 @@ numbered! {
         pub(crate) schedule: ScheduleDefinition,
         pub(crate) next: UnixTime,
     } and {
-        1, V3 => pub(crate) is_paused: bool,
-        2, V3 => pub(crate) last_tick: Option<UnixTime>,
-        3, V3 => pub(crate) last_task: Option<TaskId>,
-        4, V3 => pub(crate) skipped: u64,
+        1 => pub(crate) is_paused: bool,
+        2 => pub(crate) last_tick: Option<UnixTime>,
+        3 => pub(crate) last_task: Option<TaskId>,
+        4 => pub(crate) skipped: u64,
         /// The skipped ticks by reason, and the event for which the schedule waits.
-        5, V4 => pub(crate) tally: Tally,
-        6, V7 => pub(crate) last_skip: Option<LastSkip>,
+        5 => pub(crate) tally: Tally,
+        6 => pub(crate) last_skip: Option<LastSkip>,
         /// The time at which a restored or recovered cluster took this schedule over. It stays set while the next tick
         /// is one that the original cluster may already have run.
-        7, V8 => pub(crate) inherited: Option<ClusterTime>,
+        7 => pub(crate) inherited: Option<ClusterTime>,
         /// A summary of the outcomes of its runs.
-        8, V8 => pub(crate) runs: RunSummary,
+        8 => pub(crate) runs: RunSummary,
     }
 }
 
@@ -632,7 +612,7 @@ const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// If two clocks differ by at least this many milliseconds, one of them was wrong. The Unix `cron` daemon has the same
 /// limit.
-pub(crate) const AHEAD_MS: u64 = 3 * 3_600_000;
+const AHEAD_MS: u64 = 3 * 3_600_000;
 
 /// A tick that is later than this is missed, in milliseconds.
-pub(crate) const LATE_MS: u64 = 60_000;
+const LATE_MS: u64 = 60_000;

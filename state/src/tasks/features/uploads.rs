@@ -44,11 +44,11 @@ numbered! {
         pub bytes: u64,
     } and {
         /// The name of a job, a schedule or a task type. The upload counts against the quota of that name's prefix.
-        1, V10 => pub owner: String,
+        1 => pub owner: String,
         /// The end of its lease.
-        2, V10 => pub leased_until: ClusterTime,
+        2 => pub leased_until: ClusterTime,
         /// True if the last task that named it was erased, or removed from its job, since its last announcement.
-        3, V10 => pub is_released: bool,
+        3 => pub is_released: bool,
     }
 }
 

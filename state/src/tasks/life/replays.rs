@@ -37,22 +37,22 @@ numbered! {
         pub choice: ReplayChoice,
     } and {
         /// The number of tasks that earlier requests have handled already.
-        1, V9 => pub answered: u32,
+        1 => pub answered: u32,
         /// The new options.
-        2, V9 => pub changes: TaskChanges,
+        2 => pub changes: TaskChanges,
         /// The first step that runs again, whatever its outcome was.
-        3, V9 => pub from_step: Option<String>,
+        3 => pub from_step: Option<String>,
         /// The attempt that sends the request.
-        4, V9 => pub parent: Option<Parent>,
+        4 => pub parent: Option<Parent>,
         /// The header `traceparent` of the request.
-        5, V9 => pub trace: Option<String>,
+        5 => pub trace: Option<String>,
         /// Its header `tracestate`.
-        6, V9 => pub trace_state: Option<String>,
+        6 => pub trace_state: Option<String>,
         /// The prefix of all names that the client may use. A needed task whose kind lacks this prefix counts as
         /// expired.
-        7, V9 => pub prefix: String,
+        7 => pub prefix: String,
         /// Finished steps that keep their values, although the replay would run them again.
-        8, V10 => pub kept_steps: Vec<String>,
+        8 => pub kept_steps: Vec<String>,
     }
 }
 

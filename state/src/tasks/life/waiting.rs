@@ -39,7 +39,6 @@ use crate::tasks::features::limits::permits::{Contests, Permits};
 use crate::tasks::features::plans::Plans;
 use crate::tasks::records::record::Record;
 use crate::types::{JobId, TaskId};
-use crate::version::Version;
 use crate::{Delivery, Depth, Pauses, Requirements, TaskSpec, WorkerOffer};
 
 /// The queues of the tasks that wait for their first attempt.
@@ -66,8 +65,6 @@ pub struct WaitingTasks {
     /// The number of further members that may start, for each job that is limited or stopped. Only the master's copy
     /// has it.
     jobs: OrdMap<JobId, i64>,
-    /// The version of the cluster. Only the master's copy has it.
-    version: Version,
     /// The tasks that are granted only to a worker with a free slot, and so cannot be prefetched: the at-most-once
     /// tasks (`at_most_once`), and the tasks with a deadline (`planned`) or with limits (`limited`).
     slot_bound: SlotBound,
@@ -292,22 +289,6 @@ impl WaitingTasks {
         self.slot_bound.contains(task)
     }
 
-    /// Adds the rules of a cluster version, for the master.
-    pub(in crate::tasks) fn with_version(self, version: Version) -> Self {
-        Self { version, ..self }
-    }
-
-    /// Returns the cluster version whose rules apply to these tasks.
-    pub fn version(&self) -> Version {
-        self.version
-    }
-
-    /// Returns true if the cluster version records the nesting depth of tasks, so a child is deeper than its parent.
-    #[must_use]
-    pub fn has_depths(&self) -> bool {
-        self.version >= Version::V8
-    }
-
     /// Returns the number of further members of a job that may start. It is negative if more members are running than
     /// the job allows.
     pub fn room_of(&self, job: JobId) -> i64 {
@@ -396,7 +377,10 @@ mod tests {
 
     #[test]
     fn no_worker_needs_the_trace_of_a_task() {
-        assert_eq!(Requirements::of(&spec("a", &[(TaskSpec::TRACE, "00-1-2-01")])), Requirements::of(&spec("a", &[])));
+        assert_eq!(
+            Requirements::of(&spec("a", &[(crate::migration::TRACE_LABEL, "00-1-2-01")])),
+            Requirements::of(&spec("a", &[]))
+        );
     }
 
     #[test]
@@ -441,7 +425,7 @@ mod tests {
         for number in 0..1_000 {
             for kind in ["a", "b"] {
                 let mut spec = spec(kind, &[("gpu", "1")]);
-                spec.set_tenant(format!("t{number:03}"));
+                spec.needs.insert(crate::migration::TENANT_LABEL.into(), format!("t{number:03}"));
                 waiting.insert(&record(&spec, TaskId(number)));
             }
         }

@@ -313,7 +313,7 @@ impl Record {
 
     /// Returns the tenant of the task, if it has one. An old record has it in a label.
     pub(in crate::tasks) fn tenant(&self) -> Option<&str> {
-        self.options.tenant().or_else(|| self.spec.tenant())
+        self.options.tenant().or_else(|| crate::migration::labelled_tenant(&self.spec))
     }
 
     /// Returns what the task needs for its first attempt.

@@ -33,80 +33,80 @@ numbered! {
         pub definition: TaskDefinition,
     } and {
         /// Its state, output and history. Only with [`TaskPart::View`].
-        1, V8 => pub view: Option<TaskView>,
+        1 => pub view: Option<TaskView>,
         /// Attempts that failed or timed out. They count as used retries.
-        2, V8 => pub failures: u32,
+        2 => pub failures: u32,
         /// Attempts whose worker died. From the third on, they are failures, too.
-        3, V8 => pub deaths: u32,
+        3 => pub deaths: u32,
         /// The task that has taken over its work, such as its replay. That task may have no record.
-        4, V8 => pub replay: Option<TaskId>,
+        4 => pub replay: Option<TaskId>,
         /// The part of its plan that is not fulfilled. Only with [`TaskPart::Row`] and [`TaskPart::View`].
-        5, V8 => pub plan: Option<PlanView>,
+        5 => pub plan: Option<PlanView>,
         /// The tasks for which it still waited at its end, if it can be replayed. Not with [`TaskPart::Brief`].
-        6, V8 => pub unmet: Option<PlanView>,
+        6 => pub unmet: Option<PlanView>,
         /// The limits for which it waits, if it waits for nothing else. Only with [`TaskPart::View`].
-        7, V8 => pub limit_wait: Option<LimitWait>,
+        7 => pub limit_wait: Option<LimitWait>,
         /// Its last attempt, if that has lost its grant and may still run. Only with [`TaskPart::View`].
-        8, V8 => pub stopping: Option<StoppingAttempt>,
+        8 => pub stopping: Option<StoppingAttempt>,
         /// Its external workers, by the numbers of their attempts. Only with [`TaskPart::View`].
-        9, V8 => pub runners: Vec<(u32, Runner)>,
+        9 => pub runners: Vec<(u32, Runner)>,
         /// The progress of its live attempt, or of a suspended one before it.
-        10, V8 => pub progress: Option<(Attempt, Progress)>,
+        10 => pub progress: Option<(Attempt, Progress)>,
         /// The worker's warning about the result, if the task is done.
-        11, V8 => pub warning: Option<String>,
+        11 => pub warning: Option<String>,
         /// The task for which its live attempt waits.
-        12, V8 => pub awaits: Option<TaskId>,
+        12 => pub awaits: Option<TaskId>,
         /// True if it waits for an operator after a restore or a recovery.
-        13, V8 => pub is_held: bool,
+        13 => pub is_held: bool,
         /// Its output until it was cancelled. Only with [`TaskPart::View`].
-        14, V8 => pub cancelled_output: Option<Bytes>,
+        14 => pub cancelled_output: Option<Bytes>,
         /// The concurrency limit of its job, if it is pending and the job has reached that limit.
-        20, V8 => pub job_limit: Option<u32>,
+        20 => pub job_limit: Option<u32>,
         /// True if a client has received its outcome and no task that depends on it needs it, so that it may be
         /// evicted.
-        25, V8 => pub is_acknowledged: bool,
+        25 => pub is_acknowledged: bool,
         /// The number of its steps.
-        26, V8 => pub steps: u32,
+        26 => pub steps: u32,
         /// The step for which it waits while it sleeps.
-        27, V8 => pub awaited_step: Option<Box<StepRecord>>,
+        27 => pub awaited_step: Option<Box<StepRecord>>,
         /// The obstacle at which its last attempt has paused.
-        28, V8 => pub pause: Option<Box<StepPause>>,
+        28 => pub pause: Option<Box<StepPause>>,
         /// True if it has ended, but its children or its undo tasks have not.
-        29, V8 => pub is_closing: bool,
+        29 => pub is_closing: bool,
         /// The time until which it is retained for replay if memory allows, if that is beyond its retention period.
         /// Only with [`TaskPart::View`].
-        30, V9 => pub lingers_until: Option<ClusterTime>,
+        30 => pub lingers_until: Option<ClusterTime>,
         /// The dead tasks that waited for this task, or for an earlier task that it replays, directly or through other
         /// such tasks. Those that have a replay are left out. At most 100, and only with [`TaskPart::View`].
-        31, V9 => pub dead_followers: Vec<TaskId>,
+        31 => pub dead_followers: Vec<TaskId>,
         /// True if a client has saved the output of this member of a job, and no task that depends on it needs it.
-        32, V9 => pub is_delivered: bool,
+        32 => pub is_delivered: bool,
         /// At most 16 further steps that end its sleep.
-        33, V9 => pub also_awaited: Vec<String>,
+        33 => pub also_awaited: Vec<String>,
         /// The number of its queued signals that no wait has taken.
-        34, V9 => pub queued_signals: u32,
+        34 => pub queued_signals: u32,
         /// True if it is paused until an operator resumes it, instead of trying again each minute.
-        35, V9 => pub needs_resume: bool,
+        35 => pub needs_resume: bool,
         /// True if it waits, and its job is paused.
-        36, V9 => pub is_job_paused: bool,
+        36 => pub is_job_paused: bool,
         /// The first 256 bytes of its input or, if it runs a command, of the command line as a JSON array of words. The
         /// input is dropped when a task is done, but the beginning of a command line is kept. Only with
         /// [`TaskPart::Row`] and [`TaskPart::View`].
-        37, V9 => pub input_start: Option<Box<[u8]>>,
+        37 => pub input_start: Option<Box<[u8]>>,
         /// True if its steps have children. Only with the same parts.
-        38, V9 => pub has_children: bool,
+        38 => pub has_children: bool,
         /// True if it has not ended, and is a hook, an undo task or a descendant of one. Only with the same parts.
-        39, V9 => pub is_cleanup: bool,
+        39 => pub is_cleanup: bool,
         /// True if it was read from the archive.
-        40, V10 => pub is_archived: bool,
+        40 => pub is_archived: bool,
         /// True if only the archive retains it, after its retention period. Its output files and logs are not retained.
-        41, V10 => pub is_past_keep: bool,
+        41 => pub is_past_keep: bool,
         /// The number of the line from which this member of a job was made.
-        50, V10 => pub line: Option<u64>,
+        50 => pub line: Option<u64>,
         /// The names of the jobs for which its job waits, unless it has ended.
-        51, V10 => pub awaited_jobs: BTreeSet<String>,
+        51 => pub awaited_jobs: BTreeSet<String>,
         /// The cause of its failure, if it has failed and the cause is known.
-        52, V10 => pub failure: Option<crate::FailureCause>,
+        52 => pub failure: Option<crate::FailureCause>,
     }
 }
 

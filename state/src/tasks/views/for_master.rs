@@ -27,7 +27,6 @@ impl Tasks {
             .with_plans(&self.plans, &self.permits)
             // The tasks that are left out of the queues for permits, because their requirements are blocked.
             .with_blocked(&self.permits, &self.records)
-            .with_version(self.rules.version())
     }
 
     /// Returns the pending tasks that have had an attempt. The copy is cheap.

@@ -16,11 +16,11 @@ numbered! {
         pub view: TaskView,
     } and {
         /// The worker's warning about the result, if the task is done.
-        1, V11 => pub warning: Option<String>,
+        1 => pub warning: Option<String>,
         /// The cause of its failure, if it has failed and the cause is known.
-        2, V11 => pub failure: Option<FailureCause>,
+        2 => pub failure: Option<FailureCause>,
         /// Its output until it was cancelled.
-        3, V11 => pub cancelled_output: Option<Bytes>,
+        3 => pub cancelled_output: Option<Bytes>,
     }
 }
 

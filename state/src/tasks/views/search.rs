@@ -44,23 +44,23 @@ numbered! {
         pub filter: TaskFilter,
     } and {
         /// Only tasks whose kind begins with this.
-        1, V9 => pub prefix: String,
+        1 => pub prefix: String,
         /// Only the present tasks of this job's members, which are those that the job counts.
-        2, V9 => pub job: Option<String>,
+        2 => pub job: Option<String>,
         /// Only runs of this schedule.
-        3, V9 => pub schedule: Option<String>,
+        3 => pub schedule: Option<String>,
         /// Only the children of this task's steps.
-        4, V9 => pub parent: Option<TaskId>,
+        4 => pub parent: Option<TaskId>,
         /// Only tasks that are not children of steps.
-        5, V9 => pub roots: bool,
+        5 => pub roots: bool,
         /// Only tasks that wait for an operator after a restore or a recovery.
-        6, V9 => pub held: bool,
+        6 => pub held: bool,
         /// Only tasks that were submitted with this idempotency key, and their replays.
-        20, V10 => pub key: Option<String>,
+        20 => pub key: Option<String>,
         /// Only the children, hooks, undo tasks and replays of these tasks, at most 1,000; an empty set means all.
         /// These tasks are called their sources. A task that undoes an attempt, unlike one that undoes a step, is not
         /// found, because its record does not name its source.
-        21, V10 => pub sources: BTreeSet<TaskId>,
+        21 => pub sources: BTreeSet<TaskId>,
     }
 }
 

@@ -21,7 +21,7 @@ impl State {
     /// workers tell.
     pub(crate) fn waits(&self, tasks: &[TaskId]) -> Vec<TaskWait> {
         let sessions: Vec<_> = self.nodes.sessions().iter().map(|(id, session)| session.for_master(id)).collect();
-        let is_drained = |it: &NodeSession| self.pauses.drains(it.node, it.outside.as_ref(), self.version);
+        let is_drained = |it: &NodeSession| self.pauses.drains(it.node, it.outside.as_ref());
         let wait = |PendingTask { task, holds }| {
             let requirements = Requirements::of(&task.spec).with_options(&task.options);
             let workers = sessions.iter().map(|session| (session.node, &session.offer, is_drained(session)));

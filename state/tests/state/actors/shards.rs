@@ -132,10 +132,8 @@ fn a_thousand_tokens_take_little_space_and_few_revisions() {
 }
 
 #[test]
-fn a_later_token_needs_version_11_and_is_not_held_after_a_restoration() {
+fn a_later_token_is_not_held_after_a_restoration() {
     let (mut world, holder, [grant, _]) = holder_of_two();
-    let operation = ShardOperation { set: regions(), session: holder, action: ShardAction::NextToken(grant) };
-    assert_eq!(Operation::Shards(operation).since(), Version::V11);
     let token = next_token(&mut world, holder, grant);
     world.state.succeed(NodeId(1), |last| last + LEAP);
     world.replace_client();

@@ -50,7 +50,7 @@ impl World {
     }
 
     fn skips(&self) -> Skips {
-        Vec::<Skips>::try_from(self.state.query(&Query::Skips(vec!["s".into()]))).unwrap()[0]
+        schedule_in(&self.state, "s").unwrap().skips.unwrap_or_default()
     }
 
     fn run(&mut self, id: u64) {
@@ -158,7 +158,7 @@ fn a_return_affects_no_other_schedule_with_the_same_expression() {
         assert_eq!(world.client(Operation::Schedule(set)), Answer::Ok);
 
         world.lead(DATE + MINUTE);
-        let skips = Vec::<Skips>::try_from(world.state.query(&Query::Skips(vec!["s".into(), name.into()]))).unwrap();
+        let skips = ["s", name].map(|name| schedule_in(&world.state, name).unwrap().skips.unwrap_or_default());
         assert_eq!((skips[0].missed, skips[1].missed), (0, 300));
     }
 }

@@ -52,7 +52,7 @@ fn a_member_keeps_its_first_headers_in_a_resumed_upload_and_a_retry() {
 }
 
 #[test]
-fn headers_are_bounded_and_need_version_8() {
+fn headers_are_bounded() {
     let mut many = TaskDefinition::from(task());
     many.options.headers = (0..=MAX_HEADERS).map(|name| (name.to_string(), String::new())).collect();
     let mut world = World::dated();
@@ -65,5 +65,4 @@ fn headers_are_bounded_and_need_version_8() {
         let answer = world.client(Operation::submit(vec![task]));
         assert!(matches!(&answer, Answer::Refused(Refused::Coded(refusal)) if refusal.code == code), "{answer:?}");
     }
-    assert_eq!(Operation::submit(vec![with_header("a", "v")]).downgraded(Version(7)), None);
 }

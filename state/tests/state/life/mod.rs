@@ -32,10 +32,6 @@ const DATE: u64 = 1_800_000_000_000;
 const HOUR: u64 = 3_600_000;
 
 impl World {
-    fn details(&self, task: TaskId) -> TaskDetails {
-        self.state.parts().tasks.details(&[task], TaskPart::View, self.state.time()).remove(0).unwrap()
-    }
-
     /// Returns a cluster that knows the date. Its worker runs the kind `a`.
     fn dated() -> Self {
         Self::with_version(Version::NEWEST)

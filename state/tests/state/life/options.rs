@@ -22,13 +22,13 @@ fn carriers(options: Options, plan: TaskPlan, fence: Fence) -> [Operation; 3] {
     ]
 }
 
-/// Returns the options of the three tasks that come from the carriers in a cluster of this version.
-fn carried(options: Options, version: Version) -> [Options; 3] {
-    let mut world = World::with_version(version);
+/// Returns the options of the three tasks that come from the carriers.
+fn carried(options: Options) -> [Options; 3] {
+    let mut world = World::dated();
     let first = world.submit(task());
     let fence = world.assign(first, 1);
     for operation in carriers(options, TaskPlan::default(), fence) {
-        world.client(if operation.since() > version { operation.downgraded(version).unwrap() } else { operation });
+        world.client(operation);
     }
     world.reload();
     world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
@@ -69,8 +69,8 @@ fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_inpu
 fn the_labels_and_once_keys_of_earlier_releases_become_options() {
     let mut world = World::dated();
     let mut spec = TaskSpec { once_key: Some(migration::attached_key("s7", 1)), ..task() };
-    spec.set_tenant("ada");
-    spec.needs.insert(TaskSpec::TRACE.into(), "00-1".into());
+    spec.needs.insert(state::migration::TENANT_LABEL.into(), "ada".into());
+    spec.needs.insert(migration::TRACE_LABEL.into(), "00-1".into());
     let id = world.submit(spec);
     let LiveTask { spec, options, .. } = granted(&mut world, id);
     assert_eq!(
@@ -78,9 +78,6 @@ fn the_labels_and_once_keys_of_earlier_releases_become_options() {
         with_fields!(Options { trace: Some("00-1".into()), attached_to: Some(SessionId(7)), ..of_tenant("ada") })
     );
     assert!(spec.needs.is_empty());
-    let described = world.state.query(&Query::Describe { tasks: vec![id], with_input: false });
-    let described = Vec::<Option<Description>>::try_from(described).unwrap().remove(0).unwrap();
-    assert_eq!(described.spec.tenant(), Some("ada"), "released programs read it there");
 }
 
 #[test]
@@ -95,58 +92,7 @@ fn options_without_a_task_or_with_a_bad_text_are_refused() {
 #[test]
 fn submissions_schedules_and_undo_records_carry_all_options() {
     let scheduled = with_fields!(Options { schedule: Some("s".into()), ..numbered() });
-    assert_eq!(carried(numbered(), Version::NEWEST), [numbered(), scheduled, numbered()]);
-}
-
-#[test]
-fn an_old_cluster_gets_the_options_that_it_can_hold_or_nothing() {
-    for version in (3..8).map(Version) {
-        assert_eq!(carried(of_tenant("ada"), version).map(|it| it.tenant.unwrap()), ["ada"; 3]);
-        let refused = carriers(numbered(), TaskPlan::default(), Fence(1)).map(|it| it.downgraded(version));
-        assert_eq!(refused, [None, None, None]);
-    }
-}
-
-#[test]
-fn each_operation_with_a_chosen_keep_has_a_form_for_an_old_cluster() {
-    let operations = |has_chosen_keep| {
-        let (options, fence) = (with_fields!(Options { has_chosen_keep, ..numbered() }), Fence(1));
-        let chosen = with_fields!(TaskDefinition { options: options.clone(), ..task().into() });
-        let (hook, tasks) = (Some(Box::new(Hook::from(chosen.clone()))), vec![JobTask::new(chosen.clone(), "")]);
-        let settings = vec![JobSetting::OnFailure(hook.clone())];
-        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), task().into()));
-        schedule.on_failure = hook;
-        let part =
-            Box::new(with_fields!(NewChildren { undo: Some(chosen.clone()), ..NewChildren::new(1, 1, tasks.clone()) }));
-        let job = |action| Operation::Job(JobRef::new("j", None), action);
-        let step = |action| Operation::Step { task: TaskId(1), name: "s".into(), action };
-        carriers(options, TaskPlan::default(), fence).into_iter().chain([
-            Operation::Schedule(ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(1) }),
-            job(JobAction::Open(Box::new(with_fields!(NewJob { settings: settings.clone(), ..NewJob::new() })))),
-            job(JobAction::Configure(settings)),
-            job(JobAction::Add { first: 1, tasks }),
-            step(StepAction::Undo { fence, by: Box::new(chosen) }),
-            step(StepAction::Children { fence, part }),
-        ])
-    };
-    for (chosen, plain) in operations(true).zip(operations(false)) {
-        assert_eq!((chosen.since(), chosen.downgraded(Version::V8)), (Version::V9, Some(plain)));
-    }
-    let options = with_fields!(Options { has_chosen_keep: true, ..Options::new() });
-    for version in (3..=9).map(Version) {
-        assert_eq!(carried(options.clone(), version).map(|it| it.has_chosen_keep), [version == Version::V9; 3]);
-    }
-    assert_eq!(Hook::from(with_fields!(TaskDefinition { options, ..task().into() })).check(), Ok(()));
-}
-
-#[test]
-fn a_trace_gives_way_to_an_old_cluster() {
-    let options =
-        with_fields!(Options { trace: Some("00-1".into()), trace_state: Some("a=1".into()), ..Options::new() });
-    let [traced, ..] = carriers(options, TaskPlan::default(), Fence(1));
-    for version in [Version::FIRST, Version::V3, Version::V4] {
-        assert_eq!(traced.clone().downgraded(version).unwrap().since(), version);
-    }
+    assert_eq!(carried(numbered()), [numbered(), scheduled, numbered()]);
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn an_outside_worker_is_no_node_but_counts_for_its_node_and_is_drained_with_it()
     let mut world = World::dated();
     assert!(matches!(open(&mut world, NodeId(1), 0, 1), Answer::Refused(Refused::Invalid(_))));
     let session = open(&mut world, WORKER, 0, 1).try_into().unwrap();
-    let nodes = Vec::<NodeView>::try_from(world.state.query(&Query::Nodes)).unwrap();
+    let nodes = Vec::<WorkerView>::try_from(world.state.query(&Query::Nodes)).unwrap();
     assert_eq!((nodes.len(), nodes[0].offer.slots, nodes[0].offer.kinds.len()), (1, 6, 2));
     assert_eq!(world.state.speakers(Version::V4), (1, 1));
 

@@ -150,7 +150,7 @@ fn the_work_that_a_task_causes_has_its_submitter() {
     let open = Operation::Job(JobRef::new("job", None), JobAction::Open(Box::new(NewJob::new())));
     for mut operation in [Operation::submit(vec![parent]), open] {
         operation.set_submitter("ada");
-        assert_eq!(operation.since(), Version::V10);
+        assert_eq!(operation.since(), Version::FLOOR);
         world.client(operation);
     }
     let job = world.change_job(JobAction::Add { first: 1, tasks: vec![JobTask::new(task().into(), "")] });

@@ -19,12 +19,12 @@ fn a_checkpoint_is_no_key_and_stays_until_its_task_is_done() {
     }
     world.reload();
     assert_eq!(world.summary().keys, 0);
-    let shown = |world: &World| world.state.query(&Query::Progress(vec![task]));
-    assert_eq!(shown(&world), Answer::Progress(vec![(Attempt { task, number: 1 }, progress)]));
+    let shown = |world: &World| world.details(task).progress;
+    assert_eq!(shown(&world), Some((Attempt { task, number: 1 }, progress)));
 
     world.release(task, fence, ReleaseCause::NotHeld);
     let fence = world.assign(task, 2);
-    assert_eq!((checkpoint(&world, task), shown(&world)), (Some("row 1".into()), Answer::Progress(Vec::new())));
+    assert_eq!((checkpoint(&world, task), shown(&world)), (Some("row 1".into()), None));
     world.finish(task, fence, Outcome::done(""));
     assert_eq!(checkpoint(&world, task), None);
 }

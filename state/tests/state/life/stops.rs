@@ -110,7 +110,7 @@ fn a_dead_task_remembers_the_tasks_that_it_still_waited_for() {
     cancel(&mut world, failing);
     world.expire();
     world.reload();
-    let unmet = |world: &World| Option::<PlanView>::try_from(world.state.query(&Query::Unmet(id))).unwrap();
+    let unmet = |world: &World| world.part_of(id, TaskPart::View)?.unmet;
     assert_eq!(unmet(&world).unwrap().after, [failing, slow]);
     world.client(Operation::ForgetTasks(vec![id]));
     assert_eq!(unmet(&world), None);

@@ -171,8 +171,7 @@ impl Succession {
 
     /// Returns the name that an at-most-once task has in every cluster: its date in the schedule, or its input.
     fn name(&self, task: TaskId) -> Option<Vec<u8>> {
-        let answer = self.world.state.query(&Query::Describe { tasks: vec![task], with_input: true });
-        let spec = Vec::<Option<Description>>::try_from(answer).unwrap().remove(0).unwrap().spec;
+        let spec = self.world.part_of(task, TaskPart::Input).unwrap().definition.spec;
         (spec.delivery == Delivery::AtMostOnce).then(|| spec.once_key.map_or(spec.payload.to_vec(), String::into_bytes))
     }
 

@@ -35,28 +35,28 @@ numbered! {
         pub(super) name: String,
         pub(super) created: ClusterTime,
     } and {
-        1, V8 => pub(super) signature: String,
-        2, V8 => pub(super) description: String,
-        3, V8 => pub(super) settings: JobSettings,
-        4, V8 => pub(super) kinds: BTreeSet<String>,
-        5, V8 => pub(super) expected: Option<u64>,
-        6, V8 => pub(super) owner: Option<TaskId>,
+        1 => pub(super) signature: String,
+        2 => pub(super) description: String,
+        3 => pub(super) settings: JobSettings,
+        4 => pub(super) kinds: BTreeSet<String>,
+        5 => pub(super) expected: Option<u64>,
+        6 => pub(super) owner: Option<TaskId>,
         /// The prefix of the kinds whose tasks its hook may read. It is determined when the hook is set (N8 in
         /// `docs/internals/rules.md`).
-        7, V9 => pub(super) hook_prefix: Option<String>,
+        7 => pub(super) hook_prefix: Option<String>,
         /// The progress of a priority change, which is applied in portions: the number of the first member that does
         /// not have the new priority yet, and the last task id from before the change. Tasks with greater ids were
         /// added afterwards, so the change skips them.
-        8, V9 => pub(super) priority_cursor: Option<(u64, TaskId)>,
-        9, V10 => pub(super) submitter: Option<String>,
+        8 => pub(super) priority_cursor: Option<(u64, TaskId)>,
+        9 => pub(super) submitter: Option<String>,
         /// The names of the jobs after which its creator wanted it to run.
-        15, V10 => pub(super) after: BTreeSet<String>,
+        15 => pub(super) after: BTreeSet<String>,
         /// True if these jobs only have to finish, successfully or not.
-        16, V10 => pub(super) any_end: bool,
+        16 => pub(super) any_end: bool,
         /// The jobs in `after` for which it still waits, with their names.
-        17, V10 => pub(super) awaited: BTreeMap<JobId, String>,
-        18, V10 => pub(super) failed_dependency: Option<String>,
-        19, V10 => pub(super) cancel_reason: String,
+        17 => pub(super) awaited: BTreeMap<JobId, String>,
+        18 => pub(super) failed_dependency: Option<String>,
+        19 => pub(super) cancel_reason: String,
     }
 }
 

@@ -67,21 +67,21 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct NewJob {} and {
         /// The client's hash of everything that must not change when it resumes the job. At most 256 bytes.
-        1, V8 => pub signature: String,
+        1 => pub signature: String,
         /// A description for lists of jobs, such as the command. It is truncated to 256 bytes.
-        2, V8 => pub description: String,
+        2 => pub description: String,
         /// The settings that differ from the defaults.
-        3, V8 => pub settings: Vec<JobSetting>,
+        3 => pub settings: Vec<JobSetting>,
         /// The exact number of members, if the client knows it. The job reserves quota for them.
-        4, V8 => pub tasks: Option<u64>,
+        4 => pub tasks: Option<u64>,
         /// An estimate of the sum of their [weights](JobTask::weight), in bytes.
-        5, V8 => pub bytes: u64,
+        5 => pub bytes: u64,
         /// The name of the token that creates the job. Its members have this [submitter](crate::Options::submitter).
-        6, V10 => pub submitter: Option<String>,
+        6 => pub submitter: Option<String>,
         /// The names of existing jobs that must succeed before a member starts.
-        15, V10 => pub after: BTreeSet<String>,
+        15 => pub after: BTreeSet<String>,
         /// True if these jobs only have to finish, successfully or not.
-        16, V10 => pub any_end: bool,
+        16 => pub any_end: bool,
     }
 }
 
@@ -130,21 +130,21 @@ numbered! {
         pub kinds: BTreeSet<String>,
     } and {
         /// True if lost members run again, too.
-        1, V8 => pub with_lost: bool,
+        1 => pub with_lost: bool,
         /// Only the members with these numbers, even if they are done. At most 1,024.
-        2, V8 => pub numbers: Option<BTreeSet<u64>>,
+        2 => pub numbers: Option<BTreeSet<u64>>,
         /// The `next` of the previous answer, or zero in the first request.
-        3, V8 => pub after: u64,
+        3 => pub after: u64,
         /// The new resources in old logs. Clients use [`TaskChanges::resources`].
-        4, V8 => pub resources: BTreeMap<String, u64>,
+        4 => pub resources: BTreeMap<String, u64>,
         /// The new options of the members.
-        5, V9 => pub changes: TaskChanges,
+        5 => pub changes: TaskChanges,
         /// The tasks of the members in `numbers`, as the client last saw them. A member that has a newer task by now
         /// does not run again.
-        6, V9 => pub tasks: Option<BTreeSet<TaskId>>,
+        6 => pub tasks: Option<BTreeSet<TaskId>>,
         /// Uploads that the members receive in addition to their own. They come last, so their files replace earlier
         /// ones.
-        7, V10 => pub uploads: Vec<crate::UploadHash>,
+        7 => pub uploads: Vec<crate::UploadHash>,
     }
 }
 
@@ -222,11 +222,9 @@ impl JobAction {
             Self::Configure(settings) => settings.iter().map(JobSetting::since).max(),
             Self::Add { tasks, .. } => tasks.iter().map(|task| task.definition.options.fields_since()).max(),
             Self::Retry(retry) => Some(retry.fields_since()),
-            Self::Deliver(_) => Some(Version::V9),
-            Self::CancelBecause(_) => Some(Version::V10),
-            Self::Close { .. } | Self::Cancel | Self::Remove => None,
+            Self::Deliver(_) | Self::CancelBecause(_) | Self::Close { .. } | Self::Cancel | Self::Remove => None,
         };
-        since.unwrap_or_default().max(Version::V8)
+        since.unwrap_or(Version::FLOOR)
     }
 
     /// Returns an upper bound of the encoded size, in bytes.
@@ -245,11 +243,7 @@ impl JobAction {
 
 impl JobSetting {
     fn since(&self) -> Version {
-        match self {
-            Self::Paused(_) | Self::Priority(_) => Version::V9,
-            Self::NoDependencies => Version::V10,
-            _ => self.hook().map_or(Version::V8, |hook| hook.task.options.fields_since()),
-        }
+        self.hook().map_or(Version::FLOOR, |hook| hook.task.options.fields_since())
     }
 
     /// Returns the hook that this setting installs, if it does.

@@ -42,41 +42,41 @@ numbered! {
         pub created: ClusterTime,
     } and {
         /// The signature that its creator gave.
-        1, V8 => pub signature: String,
+        1 => pub signature: String,
         /// The description that its creator gave.
-        2, V8 => pub description: String,
+        2 => pub description: String,
         /// Its settings.
-        3, V8 => pub settings: JobSettings,
+        3 => pub settings: JobSettings,
         /// The task kinds of its members, and of their own hooks.
-        4, V8 => pub kinds: BTreeSet<String>,
+        4 => pub kinds: BTreeSet<String>,
         /// The number of members that it has when it is closed, if that is known.
-        5, V8 => pub expected: Option<u64>,
+        5 => pub expected: Option<u64>,
         /// True if it has all its members.
-        6, V8 => pub is_closed: bool,
+        6 => pub is_closed: bool,
         /// The reason why no further member starts.
-        7, V8 => pub stop: Option<JobStop>,
+        7 => pub stop: Option<JobStop>,
         /// The time at which it finished. A retry clears it.
-        8, V8 => pub ended: Option<ClusterTime>,
+        8 => pub ended: Option<ClusterTime>,
         /// The time at which it is removed, if it has ended.
-        9, V8 => pub expires: Option<ClusterTime>,
+        9 => pub expires: Option<ClusterTime>,
         /// Its recent speed.
-        10, V8 => pub pace: JobPace,
+        10 => pub pace: JobPace,
         /// The task that its hook has submitted last.
-        11, V8 => pub hook_task: Option<TaskId>,
+        11 => pub hook_task: Option<TaskId>,
         /// The task of its first unfinished member. An attempt that waits for the job reports this task, so that
         /// deadlocks can be found (D23 in `docs/internals/rules.md`). In a page of members, earlier members do not
         /// count.
-        12, V8 => pub first_unfinished: Option<TaskId>,
+        12 => pub first_unfinished: Option<TaskId>,
         /// The task whose children its members are, if a step owns it. It is removed with that task.
-        13, V8 => pub owner: Option<TaskId>,
+        13 => pub owner: Option<TaskId>,
         /// The name of the token that has created it.
-        14, V10 => pub submitter: Option<String>,
+        14 => pub submitter: Option<String>,
         /// The names of the jobs for which it still waits. No member starts until there are none.
-        20, V10 => pub waits_for: BTreeSet<String>,
+        20 => pub waits_for: BTreeSet<String>,
         /// The name of the awaited job that has stopped this one, because it has ended without success.
-        21, V10 => pub failed_dependency: Option<String>,
+        21 => pub failed_dependency: Option<String>,
         /// The reason that a client has given for cancelling it.
-        22, V10 => pub cancel_reason: Option<String>,
+        22 => pub cancel_reason: Option<String>,
     }
 }
 
@@ -85,17 +85,17 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct JobSettings {} and {
         /// The maximum number of members that run concurrently.
-        1, V8 => pub max_running: Option<u32>,
+        1 => pub max_running: Option<u32>,
         /// The time for which the finished job is stored. `None` means the default, [`JobSettings::KEEP`].
-        2, V8 => pub keep: Option<Duration>,
+        2 => pub keep: Option<Duration>,
         /// The number of failed or lost members at which the job stops. A retry begins the count again.
-        3, V8 => pub max_failures: Option<u64>,
+        3 => pub max_failures: Option<u64>,
         /// The task that is submitted when the job fails.
-        4, V8 => pub on_failure: Option<Box<Hook>>,
+        4 => pub on_failure: Option<Box<Hook>>,
         /// True if no further member starts. Running members continue.
-        5, V9 => pub is_paused: bool,
+        5 => pub is_paused: bool,
         /// The priority that replaces the priorities of its members.
-        6, V9 => pub priority: Option<i32>,
+        6 => pub priority: Option<i32>,
     }
 }
 
@@ -162,24 +162,24 @@ numbered! {
         pub task: TaskView,
     } and {
         /// A short form of its command or input.
-        1, V8 => pub summary: String,
+        1 => pub summary: String,
         /// The worker's warning about the result, if the task is done.
-        2, V8 => pub warning: Option<String>,
+        2 => pub warning: Option<String>,
         /// The input line from which the client created it.
-        3, V8 => pub source: Option<SourceLine>,
+        3 => pub source: Option<SourceLine>,
         /// The output that its task had produced when it was cancelled, if outputs were asked for.
-        15, V8 => pub cancelled_output: Option<Bytes>,
+        15 => pub cancelled_output: Option<Bytes>,
         /// True if the summary is its whole input.
-        16, V9 => pub summary_is_input: bool,
+        16 => pub summary_is_input: bool,
         /// True if a client has saved its output.
-        17, V9 => pub is_delivered: bool,
+        17 => pub is_delivered: bool,
         /// The input with which it was submitted. It is present only if the member is the child of a step, and the
         /// children are small.
-        18, V10 => pub input: Option<Bytes>,
+        18 => pub input: Option<Bytes>,
         /// The headers that belong to that input.
-        19, V10 => pub headers: BTreeMap<String, String>,
+        19 => pub headers: BTreeMap<String, String>,
         /// The cause of its failure, if it has failed and the cause is known.
-        20, V10 => pub failure: Option<crate::FailureCause>,
+        20 => pub failure: Option<crate::FailureCause>,
     }
 }
 

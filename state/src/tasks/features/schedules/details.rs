@@ -22,20 +22,20 @@ numbered! {
         pub next: UnixTime,
     } and {
         /// True if it submits no tasks until it is resumed.
-        1, V8 => pub is_paused: bool,
+        1 => pub is_paused: bool,
         /// The last tick that was due.
-        2, V8 => pub last_tick: Option<UnixTime>,
+        2 => pub last_tick: Option<UnixTime>,
         /// The last task that it submitted. Its record may have expired.
-        3, V8 => pub last_task: Option<TaskId>,
+        3 => pub last_task: Option<TaskId>,
         /// The number of ticks that submitted no task.
-        4, V8 => pub skipped: u64,
+        4 => pub skipped: u64,
         /// The numbers of skipped ticks by reason, if any tick was skipped.
-        5, V8 => pub skips: Option<Skips>,
+        5 => pub skips: Option<Skips>,
         /// Its finished runs.
-        6, V8 => pub runs: RunSummary,
+        6 => pub runs: RunSummary,
         /// The hash of its definition, which a caller sends back to replace exactly this definition. It is `None` for a
         /// reader that does not get the whole definition.
-        7, V9 => pub edition: Option<u64>,
+        7 => pub edition: Option<u64>,
     }
 }
 

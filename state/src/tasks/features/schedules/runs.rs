@@ -28,22 +28,22 @@ numbered! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct RunSummary {} and {
         /// The date at which a run was last done.
-        1, V8 => pub last_success: Option<UnixTime>,
+        1 => pub last_success: Option<UnixTime>,
         /// The date at which a run last failed or was lost.
-        2, V8 => pub last_failure: Option<UnixTime>,
+        2 => pub last_failure: Option<UnixTime>,
         /// The run that last failed or was lost.
-        3, V8 => pub last_failed_task: Option<TaskId>,
+        3 => pub last_failed_task: Option<TaskId>,
         /// The number of failed or lost runs since the last success.
-        4, V8 => pub failures_in_a_row: u64,
+        4 => pub failures_in_a_row: u64,
         /// The last task of the hook.
-        5, V8 => pub last_hook: Option<TaskId>,
+        5 => pub last_hook: Option<TaskId>,
         /// The last task of the hook that failed or was lost. It is cleared when a later task of the hook is done, or
         /// the hook changes.
-        6, V8 => pub failed_hook: Option<TaskId>,
+        6 => pub failed_hook: Option<TaskId>,
         /// The number of failures for which the hook was not submitted (N4).
-        7, V8 => pub skipped_hooks: u64,
+        7 => pub skipped_hooks: u64,
         /// The last run for which no suitable worker existed when the schedule's next tick was due (N7).
-        8, V9 => pub unserved: Option<TaskId>,
+        8 => pub unserved: Option<TaskId>,
     }
 }
 

@@ -255,11 +255,6 @@ impl Schedules {
         while self.release(TickBlocker::Behind(task)) {}
     }
 
-    /// Returns the skipped dates of a schedule. They are zero if it does not exist.
-    pub(crate) fn skips(&self, name: &str) -> Skips {
-        self.records.get(name).map(|record| record.tally.skips).unwrap_or_default()
-    }
-
     /// Unblocks one schedule that waits for this event. Returns false if there is none.
     fn release(&mut self, hold: TickBlocker) -> bool {
         let first = self.holds.get_next(&(hold, Arc::default())).filter(|(found, _)| *found == hold).cloned();

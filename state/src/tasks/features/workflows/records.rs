@@ -57,112 +57,112 @@ numbered! {
         pub number: u32,
     } and {
         /// Its outcome, if it has ended.
-        1, V8 => pub outcome: Option<StepOutcome>,
+        1 => pub outcome: Option<StepOutcome>,
         /// The time at which it began. `None` if a client has sent its signal or skipped it, and no attempt has reached
         /// it.
-        2, V8 => pub began: Option<ClusterTime>,
+        2 => pub began: Option<ClusterTime>,
         /// The time at which it ended.
-        3, V8 => pub ended: Option<ClusterTime>,
+        3 => pub ended: Option<ClusterTime>,
         /// The last attempt that has changed it. Zero if there is none, as in a step that a replay has taken over.
-        4, V8 => pub attempt: u32,
+        4 => pub attempt: u32,
         /// Its children.
-        5, V8 => pub children: Option<StepChildren>,
+        5 => pub children: Option<StepChildren>,
         /// True if it has an undo task.
-        6, V8 => pub has_undo: bool,
+        6 => pub has_undo: bool,
         /// The id of its undo task, once that is submitted.
-        7, V8 => pub undone_by: Option<TaskId>,
+        7 => pub undone_by: Option<TaskId>,
         /// The time at which its wait ends at the latest. Only in responses. It moves if a date is corrected.
-        8, V8 => pub until: Option<ClusterTime>,
+        8 => pub until: Option<ClusterTime>,
         /// The size of its value in bytes, also if the response leaves the value out. Only in responses.
-        9, V8 => pub value_bytes: u64,
+        9 => pub value_bytes: u64,
         /// The counts of its children. Only in responses.
-        10, V8 => pub counts: Option<JobCounts>,
+        10 => pub counts: Option<JobCounts>,
         /// True if its undo task has ended without a result, until a replay of it is done.
-        11, V8 => pub has_failed_undo: bool,
+        11 => pub has_failed_undo: bool,
         /// The newest replay of its undo task.
-        12, V8 => pub undo_replay: Option<TaskId>,
+        12 => pub undo_replay: Option<TaskId>,
         /// The string from which a worker rebuilds the same error. Only in responses with values.
-        13, V9 => pub error_detail: Option<String>,
+        13 => pub error_detail: Option<String>,
         /// The last attempt that has [blamed](super::StepAction::Blame) it for its failure.
-        14, V9 => pub blamed_by: Option<u32>,
+        14 => pub blamed_by: Option<u32>,
         /// Set if a client has signalled or skipped it before an attempt reached it, so that its `number` is too low.
         /// The pair is the number of steps that the task had when an attempt reached it, and its rank among such steps.
-        15, V9 => pub reached_after: Option<(u32, u32)>,
+        15 => pub reached_after: Option<(u32, u32)>,
         /// The signals and steps that compete in its [race](super::StepAction::First).
-        16, V9 => pub of: Vec<String>,
+        16 => pub of: Vec<String>,
         /// The signal or step that has won its race.
-        17, V9 => pub winner: Option<String>,
+        17 => pub winner: Option<String>,
         /// The wait that this signal has won.
-        18, V9 => pub taken_by: Option<String>,
+        18 => pub taken_by: Option<String>,
         /// The last attempt that could not decode the value of its signal, provided that no later step depended on that
         /// signal.
-        19, V9 => pub unread_by: Option<u32>,
+        19 => pub unread_by: Option<u32>,
         /// The number of the tries of its code that have failed and were [retried](super::StepAction::Retry).
-        20, V9 => pub tries: u32,
+        20 => pub tries: u32,
         /// The error of the last failed try.
-        21, V9 => pub last_error: Option<String>,
+        21 => pub last_error: Option<String>,
         /// The [`key_hash`] of each key that its effects have set or removed.
-        22, V9 => pub written: Vec<u64>,
+        22 => pub written: Vec<u64>,
         /// True if a try of its code has failed, and the delay before the next try is not over. Only in responses.
-        23, V9 => pub is_resting: bool,
+        23 => pub is_resting: bool,
         /// Its child, if it has ended and has one small child. Only in responses with values.
-        24, V9 => pub only_child: Option<Box<MemberView>>,
+        24 => pub only_child: Option<Box<MemberView>>,
         /// True if an operator has drained the worker. Only in responses to the operations of an attempt.
-        25, V9 => pub is_draining: bool,
+        25 => pub is_draining: bool,
         /// The number that its signal had in the queue, if it has taken one from there.
-        26, V9 => pub queued_as: Option<u64>,
+        26 => pub queued_as: Option<u64>,
         /// Its position in the order in which the steps of the task have ended, counted from 1. Zero unless an attempt
         /// has reached it and it has ended, and for a step of old data.
-        27, V10 => pub end_order: u32,
+        27 => pub end_order: u32,
         /// All its children with their inputs, if it has ended and they are small. Only in
         /// [`NewSteps`](super::NewSteps).
-        28, V10 => pub small_children: Vec<MemberView>,
+        28 => pub small_children: Vec<MemberView>,
         /// True if it has finished or was interrupted, and was not undone, but a replay runs it again under a new key
         /// because another step was undone. Only in the response to a query about a task that has ended.
-        29, V10 => pub is_repeated_by_replay: bool,
+        29 => pub is_repeated_by_replay: bool,
         /// True if its value only decides which version of the code the task runs. A replay that keeps any later step
         /// keeps it, too.
-        30, V10 => pub is_patch: bool,
+        30 => pub is_patch: bool,
         /// If it has taken a signal: the position of the last step that any attempt had reached while no code had seen
         /// that signal. It helps to decide whether the signal may return to its queue (see `withdrawals`).
-        31, V11 => pub unreceived_at: Option<StepPosition>,
+        31 => pub unreceived_at: Option<StepPosition>,
         /// The [`Self::end_order`] that it had when it was last [withdrawn](super::StepAction::Withdraw).
-        32, V11 => pub withdrawn_end: u32,
+        32 => pub withdrawn_end: u32,
         /// True if it is a wait for a signal that can be withdrawn: it is open, or its signal can return to the queue.
         /// Only in responses.
-        33, V11 => pub can_withdraw: bool,
+        33 => pub can_withdraw: bool,
         /// True if it is a wait that is open, or whose signal no code can have acted on. An attempt that does not reach
         /// it should withdraw it. Only in the response to a query.
-        34, V11 => pub is_unreceived: bool,
+        34 => pub is_unreceived: bool,
         /// In a replay, until all its children are submitted: the job with the former children that they continue, and
         /// the parent of those former children.
-        35, V11 => pub former_children: Option<(JobId, TaskId)>,
+        35 => pub former_children: Option<(JobId, TaskId)>,
         /// The paths of finished steps of its descendants that a replay runs again if it continues this step,
         /// such as `seller/payout`. A path that ends with `*` stands for further ones. Only in the response to a query.
-        36, V11 => pub repeated_in_children: Vec<String>,
+        36 => pub repeated_in_children: Vec<String>,
         /// The paths of the finished steps that a replay keeps in the descendants that it continues, in the same form.
-        37, V11 => pub kept_in_children: Vec<String>,
+        37 => pub kept_in_children: Vec<String>,
         /// If it has taken a signal: the first attempt whose code can see that signal.
-        38, V11 => pub first_reader: u32,
+        38 => pub first_reader: u32,
         /// The steps of other branches that have lost when the handler received its outcome. See
         /// [`Win`](super::StepAction::Win).
-        39, V11 => pub losers: Vec<String>,
+        39 => pub losers: Vec<String>,
         /// True if one of these losers may still return to the handler.
-        40, V11 => pub is_open_race: bool,
+        40 => pub is_open_race: bool,
         /// The greatest [`Self::end_order`] of the task when the step last got a loser, or its race became open.
-        41, V11 => pub won_after: u32,
+        41 => pub won_after: u32,
         /// Up to 16 steps of its children and their descendants whose undo has failed, each with its
         /// [`Self::failed_undo`]. Only in the response to a query about a task that has ended without a result.
-        42, V11 => pub failed_undos_in_children: Vec<(UndoneStep, TaskId)>,
+        42 => pub failed_undos_in_children: Vec<(UndoneStep, TaskId)>,
         /// If a replay has inherited it: the step after whose failure it began, provided that the replay repeats that
         /// step. Once that step succeeds, the handler may never reach this one.
-        43, V11 => pub after_failure_of: Option<String>,
+        43 => pub after_failure_of: Option<String>,
         /// True if it has ended with an error, a timeout or failed children, and a replay discards that outcome even if
         /// it names no step. Only in the response to a query about a task that has ended.
-        44, V11 => pub is_discarded_failure: bool,
+        44 => pub is_discarded_failure: bool,
         /// The job of [`Self::former_children`], from which a worker can read their inputs. Its `total` counts the
         /// children that were submitted. Only in responses.
-        45, V11 => pub former_job: Option<Box<StepChildren>>,
+        45 => pub former_job: Option<Box<StepChildren>>,
     }
 }
 

@@ -270,18 +270,8 @@ pub struct StepPause {
 impl StepAction {
     /// Returns the first cluster version that has this action.
     pub(crate) fn since(&self) -> Version {
-        let own = match self {
-            Self::FailWithDetail { .. }
-            | Self::Blame { .. }
-            | Self::First { .. }
-            | Self::Send { .. }
-            | Self::Retry { .. } => Version::V9,
-            Self::Patch { .. } => Version::V10,
-            Self::Withdraw { .. } | Self::Win { .. } => Version::V11,
-            _ => Version::V8,
-        };
         // A task in the action may have an option that needs a later version.
-        self.tasks().iter().map(|task| task.options.fields_since()).fold(own, Ord::max)
+        self.tasks().iter().map(|task| task.options.fields_since()).fold(Version::FLOOR, Ord::max)
     }
 
     /// Returns an upper bound of the encoded size, in bytes.
@@ -368,26 +358,6 @@ impl Suspension {
     #[must_use]
     pub fn hold(step: &str, why: &str) -> Self {
         Self::Hold(StepPause::new(step, why))
-    }
-
-    /// Returns the first cluster version that has this suspension.
-    #[must_use]
-    pub fn since(&self) -> Version {
-        match self {
-            Self::Wait(_) | Self::Pause(_) => Version::V8,
-            Self::Any(_) | Self::Hold(_) | Self::Restart(_) => Version::V9,
-        }
-    }
-
-    /// Returns the nearest suspension that version 8 has.
-    #[must_use]
-    pub fn lowered(self) -> Self {
-        match self {
-            Self::Wait(_) | Self::Pause(_) => self,
-            Self::Any(names) => Self::Wait(names.into_iter().next().unwrap_or_default()),
-            Self::Hold(pause) => Self::Pause(pause),
-            Self::Restart(_) => Self::pause("", "a restart needs cluster version 9; upgrade all nodes"),
-        }
     }
 
     /// Returns this suspension with its strings cut to the length that the state stores. A restart that can never be

@@ -107,7 +107,7 @@ fn progress_outlasts_a_wait_and_a_restart_but_no_failure() {
     let (id, fence) = world.start();
     let is_shown = |world: &mut World| {
         world.reload();
-        world.state.query(&Query::Progress(vec![id])) != Answer::Progress(Vec::new())
+        world.details(id).progress.is_some()
     };
     world.client(Operation::Report { task: id, fence, report: AttemptReport::Progress(Progress::new(None, "paid")) });
     world.sleep((id, fence), When::In(SECOND));
