@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+use protocol::version::Version;
+
 /// Our crates from the bottom up: the directory, and the crates of ours that it may use.
 const LAYERS: [(&str, &[&str]); 15] = [
     ("state", &[]),
@@ -184,21 +186,41 @@ fn callers_take_their_paths_from_the_endpoints() {
     assert_eq!(files, NONE, "use the endpoint that `tenure-api` declares");
 }
 
+/// A comparison with the floor's own number is about an older cluster, too. So after the floor has risen, this test
+/// lists the code that can be deleted, and the rules that must move to the migration.
 #[test]
-fn only_the_compatibility_modules_name_old_versions() {
-    let allowed = ["/compat/", "/compat.rs", "/tests/", "tests.rs"];
-    let old = ["Version::V", "Version::FIRST", "Version::TREE", " Version(", "(Version("];
-    let mut files = sources(&["node"]);
-    files.retain(|file| !allowed.iter().any(|part| file.contains(part)));
-    files.retain(|file| code(&read(file)).any(|line| old.iter().any(|word| line.contains(word))));
-    assert_eq!(files, NONE, "the client checks each request; a path for old clusters belongs in `compat`");
+fn only_the_migration_names_old_versions() {
+    let mut files = sources(&LAYERS.map(|(folder, _)| folder));
+    files.retain(|file| !["/migration/", "/tests/", "tests.rs"].iter().any(|part| file.contains(part)));
+    let mut found = BTreeSet::new();
+    for file in files {
+        for (number, line) in (1..).zip(code(&read(&file))) {
+            if named_versions(line).any(|version| version <= Version::FLOOR) {
+                found.insert(format!("{file}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(found), NONE, "delete it, or name its rule in state/src/migration/rules.rs");
+}
+
+#[test]
+fn each_spelling_of_a_version_is_found() {
+    let line = "Version::FIRST, Version::V9, Some(Version(10)), 4, V11 => field, Version::FLOOR, IpAddr::V4(address)";
+    assert_eq!(BTreeSet::from_iter(named_versions(line).map(|version| version.0)), [1, 9, 10, 11].into());
+}
+
+/// Returns the cluster versions that a line of code names with a number, also in a field of `numbered!`.
+fn named_versions(line: &str) -> impl Iterator<Item = Version> {
+    let rests = ["Version::V", "Version(", ", V"].into_iter().flat_map(|mark| line.split(mark).skip(1));
+    let numbers = rests.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok());
+    numbers.chain(line.contains("Version::FIRST").then_some(1)).map(Version)
 }
 
 #[test]
 fn the_subjects_of_a_crate_import_each_other_in_no_circle() {
     let exempt = [
         "node/sdk/src/client",       // a type and its parts may import each other
-        "node/sdk/src/compat/",      // has the old paths of all subjects
+        "node/sdk/src/migration/",   // reads the old forms of all subjects
         "node/cli/src/cluster/top/", // shows all subjects
     ];
     for folder in ["node/sdk/src", "node/src"].into_iter().chain(COMMANDS) {
