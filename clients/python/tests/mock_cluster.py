@@ -1,4 +1,4 @@
-"""A small imitation of a cluster of release 0.3.0: a few HTTP servers on this machine that share their tasks."""
+"""A small imitation of a cluster: a few HTTP servers on this machine that share their tasks."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ class MockCluster:
         self.workers: dict[str, dict[str, Any]] = {}
         self.schedules: dict[str, dict[str, Any]] = {}
         self.fence = 0
+        #: False if the session of a worker has always ended when the worker tries to move.
+        self.accepts_moves = False
         #: Called for every request. It may answer itself, or raise an error to break the connection.
         self.fault: Callable[[str, str], Answer | None] = lambda method, path: None
         #: All requests, each as its method and path.
@@ -59,13 +61,19 @@ class MockCluster:
         if target == "/livez":
             return 200, {}
         if target == "/v1/idempotency":
-            return 404, {"code": "not-found", "detail": "no such route"}
+            return 200, {"since": 1}
         url = urlsplit(target)
         query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
         parts = url.path.strip("/").split("/")[1:]
         with self.changed:
-            if parts[0] in ("tasks:withdraw", "tasks:acknowledge"):
-                return 404, {"code": "not-found", "detail": "no such route"}
+            if parts[0] == "tasks:acknowledge":
+                return 200, {}
+            if parts[0] == "tasks:withdraw":
+                waiting = [id for id in body["tasks"] if not self.tasks[id]["attempts"]]
+                for id in waiting:
+                    self.tasks[id].update(state="cancelled", message=body["reason"])
+                self.changed.notify_all()
+                return 200, {"tasks": waiting}
             if parts[0] == "tasks:batch":
                 return 201, {"tasks": [self.submit(task) for task in body["tasks"]]}
             if parts[0] == "tasks" and method == "POST":
@@ -80,10 +88,17 @@ class MockCluster:
                 return 200, {"tasks": self.ended(ids), "missing": []} if "ended" in query else self.view(ids[0])
             if parts[0] == "schedules":
                 return self.of_schedule(method, parts[1:], query, body)
+            if len(parts) == 1 and method == "GET":
+                return 200, {"workers": []}
+            if "resume" in body:
+                if self.accepts_moves and (id := body["resume"]["worker"]) in self.workers:
+                    self.workers[id]["node"] = node
+                    return 201, {"worker": id, "id": id, "ttl_ms": body["ttl_ms"]}
+                return 404, {"code": "not-found", "detail": "the session of the worker has ended"}
             if len(parts) == 1:
                 id = f"w{len(self.workers)}{time.monotonic_ns()}"
                 self.workers[id] = {**body, "node": node}
-                return 201, {"worker": id, "ttl_ms": body["ttl_ms"]}
+                return 201, {"worker": id, "id": id, "ttl_ms": body["ttl_ms"]}
             worker = self.workers.get(parts[1])
             if worker is None or worker["node"] != node:
                 return 404, {"code": "not-found", "detail": "no such worker"}
@@ -95,7 +110,7 @@ class MockCluster:
     def submit(self, new: dict[str, Any]) -> dict[str, Any]:
         for task in self.tasks.values():
             if task["once_key"] == new["once_key"]:
-                return {"id": task["id"], "fresh": False}
+                return {"id": task["id"], "kind": task["kind"], "fresh": False}
         id = f"t{len(self.tasks) + 1}"
         new["payload"] = json.loads(new["payload_text"])
         self.tasks[id] = {**new, "id": id, "state": "pending", "attempts": 0, "worker": None, "results": 0}
@@ -151,6 +166,9 @@ class MockCluster:
         if verb == "heartbeat":
             self.changed.wait(body["wait_ms"] / 1000)
             return 200, {"stop": [fence for fence in body["held"] if own.get(fence, {}).get("state") != "assigned"]}
+        if verb == "results":
+            statuses = {it["fence"]: self.of_worker(id, worker, "complete", it)[0] for it in body["results"]}
+            return 200, {"recorded": [fence for fence, status in statuses.items() if status == 200]}
         task = own.get(body["fence"])
         if task is None or task["state"] != "assigned":
             return 409, {"code": "fenced", "detail": "the result was refused: another worker has the task"}
@@ -160,6 +178,10 @@ class MockCluster:
         if verb in ("undo", "log", "wait"):
             task.setdefault(verb, []).append(body)
             return 200, {}
+        if verb == "release":
+            task.update(state="pending", worker=None)
+            self.changed.notify_all()
+            return 200, {"state": "pending"}
         task.update(body, results=task["results"] + 1)
         may_retry = verb == "fail" and body["retry"] and task["attempts"] <= task.get("retries", 3)
         task["state"] = "done" if verb == "complete" else "pending" if may_retry else "failed"
@@ -171,7 +193,7 @@ class MockCluster:
         task.update(state="assigned", worker=id, fence=self.fence, attempts=task["attempts"] + 1)
         fields = ("id", "fence", "kind", "once_key", "checkpoint", "resources", "gpu_ids", "env")
         given: dict[str, Any] = {name: task[name] for name in fields if name in task}
-        given.update(task.get("given", {}))
+        given.update({"at_most_once": task.get("delivery") == "at-most-once", **task.get("given", {})})
         attempt = f"{task['id']}#{task['attempts']}"
         if task.get("message"):
             given["previous"] = {"number": task["attempts"] - 1, "end": "failed", "message": task["message"]}

@@ -96,13 +96,6 @@ class Executors(Cluster):
         assert all(task["results"] == 1 for task in cluster.tasks.values())
         assert list(client.map(double, [1, 2])) == [2, 4]
 
-    def test_a_future_is_cancelled_before_a_new_cluster_has_raised_its_version(self) -> None:
-        cluster, client = self.start()
-        cluster.fault = lambda method, path: (422, {"code": "invalid"}) if path.endswith(":withdraw") else None
-        future = tenure.Executor(client=client).submit(double, 1)
-        self.until(lambda: cluster.tasks)
-        assert future.cancel()
-
     def test_a_shutdown_waits_for_the_callbacks(self) -> None:
         cluster, client = self.start()
         executor, seen = tenure.Executor(client=client), []
@@ -278,7 +271,7 @@ class Workers(Cluster):
             cluster.workers[lost]["kinds"] = []
             cluster.drop(lost)
         assert task.result(20) == "all"
-        assert sum(request.endswith("/complete") for request in cluster.requests) == 1
+        assert sum(request.endswith(("/results", "/complete")) for request in cluster.requests) == 1
 
     def test_an_async_function_that_was_stopped_early_is_cancelled(self) -> None:
         @tenure.task
@@ -308,7 +301,7 @@ class Workers(Cluster):
             pass
 
         def fault(method: str, path: str) -> tuple[int, dict[str, Any]] | None:
-            refuses = path.endswith("/complete") and cluster.tasks["t2"]["state"] == "assigned"
+            refuses = path.endswith(("/results", "/complete")) and cluster.tasks["t2"]["state"] == "assigned"
             return (413, {"code": "too-large", "detail": "it is too large"}) if refuses else None
 
         self.work(cluster, repeat, refused)
@@ -462,14 +455,14 @@ class Clients(Cluster):
         cluster, client = self.start(2)
 
         def fault(method: str, path: str) -> None:
-            if method == "PUT":
+            if method == "POST":
                 raise ConnectionError
 
         cluster.fault = fault
         with self.assertRaises(tenure.Unavailable) as caught:
-            client.kv.put("a", "1")
+            client.schedules.run("a")
         assert caught.exception.maybe_applied
-        assert cluster.requests == ["GET /v1/idempotency", "GET /livez", "PUT /v1/kv/a"]
+        assert cluster.requests == ["GET /livez", "POST /v1/schedules/a/run"]
 
     def test_a_token_is_sent_to_this_machine_or_encrypted(self) -> None:
         from tenure._http.transport import _is_local

@@ -13,12 +13,12 @@ import tenure
 class Room(RealCluster):
     def test_an_executor_waits_for_room_and_its_results_give_way(self) -> None:
         def send(method: str, path: str, *args: Any, **kwargs: Any) -> Any:
-            if path.endswith(":acknowledge") and not is_upgraded:
+            if path.endswith(":acknowledge") and not is_reachable:
                 refused.append(path)
-                raise tenure.Invalid("this needs cluster version 8")
+                raise tenure.Unavailable("no node was reached", code="unreachable")
             return real(method, path, *args, **kwargs)
 
-        real, is_upgraded, refused = self.client._http.send, False, []
+        real, is_reachable, refused = self.client._http.send, False, []
         patch = mock.patch.object(self.client._http, "send", send)
         patch.start()
         self.addCleanup(patch.stop)
@@ -34,5 +34,5 @@ class Room(RealCluster):
         self.assertIn("waiting for free space", logs.output[0])
         self.client.kv.delete("0")
         self.until(lambda: refused)
-        is_upgraded = True
+        is_reachable = True
         self.assertTrue(list(results) == texts)

@@ -35,7 +35,6 @@ from itertools import chain
 from typing import Any, TypeVar
 
 from ._calls.results import read_result
-from ._compat import is_cluster_full
 from ._ends import GROUP_MAX, Ends
 from ._fork import OwnFuture, process
 from ._http.parent import parent_header
@@ -43,7 +42,7 @@ from ._http.polling import OUTAGE_TIMEOUT
 from ._submission.hooks import tell_submitted
 from ._submission.unserved import Unserved
 from .attempts import Wait
-from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable
+from .errors import TaskFailed, TenureError, Unavailable
 from .submitted import Task
 from .tasks import TaskFunction
 
@@ -152,8 +151,7 @@ class Sender:
         self._batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         #: The tasks whose results this process has, and has not acknowledged yet.
         self._unacknowledged: list[str] = []
-        #: The tasks whose acknowledgement has failed, for example during an upgrade. It is retried if the cluster is
-        #: full.
+        #: The tasks whose acknowledgement has failed, as in an outage. It is retried if the cluster is full.
         self._failed_acknowledgements: deque[str] = deque(maxlen=FAILED_ACKNOWLEDGEMENTS_MAX)
         self._acknowledge_at = 0.0
         self._warn_at = 0.0
@@ -262,23 +260,13 @@ class Sender:
         """Ask the cluster to withdraw tasks that have an id, and cancel the futures of the withdrawn ones."""
         for first in range(0, len(futures), GROUP_MAX):
             by_id = {future._id: future for future in futures[first : first + GROUP_MAX] if future._id is not None}
+            body = {"tasks": [*by_id], "reason": REASON}
             try:
-                withdrawn = self._ask_to_withdraw(list(by_id))
+                withdrawn = self._ends.http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"]
             except TenureError:
                 return  # The tasks may run, so their futures stay open.
             for id in withdrawn:
                 by_id[id]._mark_cancelled()
-
-    def _ask_to_withdraw(self, ids: list[str]) -> list[str]:
-        body = {"tasks": ids, "reason": REASON}
-        with suppress(NotFound, Invalid):
-            return list(self._ends.http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
-        # The node or the cluster version is too old for withdrawals. So read the status of each task, and cancel those
-        # without an attempt. A task that begins between these two requests is stopped.
-        waiting = [id for id in ids if not Task(self._ends, id).status()["attempts"]]
-        for id in waiting:
-            Task(self._ends, id).cancel(REASON)
-        return waiting
 
     def _flush(self) -> None:
         """Submit what is left when the program ends. It cannot wait for results, because that may need new threads."""
@@ -450,7 +438,7 @@ def _size(description: dict[str, Any]) -> int:
 
 
 def _is_busy_or_full(error: Exception) -> bool:
-    return isinstance(error, TenureError) and (error.code == "busy" or is_cluster_full(error))
+    return isinstance(error, TenureError) and (error.code == "busy" or error._reason == "cluster-full")
 
 
 def _fail(futures: Iterable[TaskFuture[Any]], error: Exception) -> None:

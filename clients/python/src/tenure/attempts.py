@@ -28,12 +28,10 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from ._attempt.context import CURRENT as CURRENT
-from ._attempt.context import running as running
+from ._attempt.context import CURRENT, running
 from ._attempt.host import NO_HOST, Callbacks
 from ._attempt.state import State
 from ._attempt.steps import STEP, Steps
-from ._attempt.steps import RunningStep as RunningStep
 from ._calls.options import TaskOptions
 from ._calls.retries import verdict
 from ._fork import PerProcess

@@ -217,7 +217,7 @@ class Client:
 
         ``kind`` is a :class:`tenure.Call`, or a function or task type without arguments. Its arguments and the options,
         which are the same as for :func:`tenure.task`, apply only if a task is started. ``name``, ``value`` and ``id``
-        are the same as for :meth:`tenure.Task.send`. This needs cluster version 10.
+        are the same as for :meth:`tenure.Task.send`.
         """
         if not key:
             raise ValueError("`key` cannot be empty, because it identifies the task that gets the signal")
@@ -302,10 +302,7 @@ class Client:
 
         Unlike :meth:`find_task`, this also finds a task that exists only in the :meth:`history`.
         """
-        try:
-            id = newest_with_key(self._http, key)
-        except NotFound:  # A node of an earlier release lacks the route.
-            id = status.id if (status := self.find_task(key)) else None
+        id = newest_with_key(self._http, key)
         return self.task(id) if id else None
 
     def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[TaskStatus]:
@@ -313,7 +310,7 @@ class Client:
 
         ``state`` is ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``.
         """
-        # Nodes of earlier releases know only these spellings.
+        # The HTTP API has other names for two states.
         state = {"waiting": "pending", "running": "assigned"}.get(state or "", state)
         # `after` is the cursor. All ids are above `t0`, and the last page has no `next`.
         query = {"state": state or "", "kind": kind or "", "after": "t0"}

@@ -12,6 +12,9 @@ from ._base.tokens import masked
 class TenureError(Exception):
     """The base class for errors that the cluster reports, and for failures to reach the cluster."""
 
+    #: The node's name for the reason, where one code has several, such as ``cluster-full`` for ``quota``.
+    _reason: str | None = None
+
     def __init__(
         self, message: str, *, code: str = "internal", hint: str | None = None, maybe_applied: bool = False
     ) -> None:
@@ -146,21 +149,13 @@ _CLASSES: Mapping[str, type[TenureError]] = {
     "no-session": Lost,
 }
 
-#: The beginning of the message of a node that lacks a route.
-_UNKNOWN_PATH = "no such path: "
-
 
 def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     """Return the error for a problem document (RFC 9457)."""
     code = str(problem.get("code") or "internal")
     message = str(problem.get("detail") or f"the node answered {status}")
-    hint = problem.get("hint")
-    is_unknown_field = message.startswith(("invalid request: unknown field", "unknown parameter"))
-    # An empty key or name leaves an empty segment in the URL, which matches no route.
-    if message.startswith(_UNKNOWN_PATH) and (message.endswith("/") or "//" in message):
-        hint = "a key or a name must not be empty"
-    elif is_unknown_field or (not hint and message.startswith(_UNKNOWN_PATH)):
-        hint = "the node may be older than this package; upgrade it"
-    return _CLASSES.get(code, TenureError)(
-        message, code=code, hint=hint, maybe_applied=bool(problem.get("maybe_applied"))
+    error = _CLASSES.get(code, TenureError)(
+        message, code=code, hint=problem.get("hint"), maybe_applied=bool(problem.get("maybe_applied"))
     )
+    error._reason = problem.get("reason")
+    return error

@@ -83,7 +83,7 @@ class ScheduleSet:
 
         If a declared name belongs to another application or to a schedule that was made by hand, this raises
         :class:`Conflict` and changes nothing. ``adopt`` takes over the ones that were made by hand. ``dry_run`` only
-        returns what would happen. A paused schedule stays paused. This needs cluster version 10.
+        returns what would happen. A paused schedule stays paused.
 
         A waiting run is cancelled if no task function of this process accepts its task type and input, because it would
         block the later runs of its schedule. If such a run may have begun its work, it stays, and a warning is logged.

@@ -33,10 +33,6 @@ class ScheduleOptions(TaskOptions, total=False):
     missed: Missed
 
 
-#: The name under which release 0.8.0 has these options.
-RepeatOptions = ScheduleOptions
-
-
 @dataclass(frozen=True)
 class Schedule:
     """A snapshot of a schedule."""

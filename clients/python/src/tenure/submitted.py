@@ -6,8 +6,6 @@ runs, if there is one, that it waits for a task, so that it lends its slot.
 There are two ways to wait. ``await task`` leaves the waiting to ``Ends``, which has one thread for all tasks of the
 client. The other methods poll with the generator ``Task._end``, which yields ``PENDING`` between its requests, and
 finally the view. ``ready`` runs that generator in this thread, and leaves out each ``PENDING``.
-
-Imports of the form ``import x as x`` are re-exports, for applications that import these names from this module.
 """
 
 from __future__ import annotations
@@ -20,8 +18,6 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from ._base.text import json_text, printable
 from ._calls.changes import Changes, changed_fields
-from ._calls.options import RunOptions as RunOptions
-from ._calls.options import SubmitOptions as SubmitOptions
 from ._calls.results import read_result
 from ._calls.status import TaskStatus
 from ._ends import Ends, ReadFuture, check_kind
@@ -32,12 +28,8 @@ from ._forms.values import dumps, to_json, with_sorted_sets
 from ._http import escape
 from ._http.polling import PENDING, Steps, end_of, poll, ready
 from ._http.threads import each_in_own_thread
-from ._submission.describe import call_of as call_of
 from ._submission.describe import resolve
 from ._submission.previews import preview
-from ._submission.released import describe as describe
-from ._submission.released import planned as planned
-from ._submission.released import running as running
 from ._submission.replays import warnings_before_replay
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved

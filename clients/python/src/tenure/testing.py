@@ -13,7 +13,6 @@ from __future__ import annotations
 import importlib
 import os
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -26,7 +25,7 @@ from ._http import Transport
 from ._immediate import ATTEMPTS, LocalRunner
 from ._submission.describe import describe
 from ._submission.project import Project
-from ._testing import POLL, TIMEOUT, dev
+from ._testing import dev
 from ._testing.chaos import InjectedFault
 from ._testing.cluster import Cluster
 from ._testing.cluster import running as _running  # noqa: F401 - for the tests of this package
@@ -36,9 +35,7 @@ from ._testing.workers import ClusterWorker
 from ._workflows.local import inbox
 from ._workflows.local.inbox import Signal
 from ._workflows.local.task import FAKES
-from .client import Client
 from .defaults import using_runner, without_cluster
-from .errors import TenureError
 from .tasks import Call, as_task
 
 T = TypeVar("T")
@@ -88,7 +85,6 @@ def cluster(
             _environment({"TENURE_NODES": ",".join(started.addresses), "TENURE_CONTEXT": str(directory)})
         )
         client = stack.enter_context(Cluster(started, functions))
-        _wait_for_version(client)
         # From here on, a client that names no cluster connects to this one.
         stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))
         if tasks and workers is None:
@@ -203,15 +199,6 @@ def _program_flags(program: Sequence[Any], ports: Sequence[str], proxies: Mappin
     return [*flags, "--", *map(os.fspath, program)] if program else []
 
 
-def _wait_for_version(client: Client) -> None:
-    """Wait until the cluster has all features. A new one begins with the first version, and then raises it."""
-    end = time.monotonic() + TIMEOUT
-    while (client.status().get("version") or 0) < VERSION:
-        if time.monotonic() > end:
-            raise TenureError(f"the cluster has not reached version {VERSION}", code="config", hint="upgrade `tenure`")
-        time.sleep(POLL)
-
-
 @contextmanager
 def _environment(values: Mapping[str, str]) -> Iterator[None]:
     """Set these environment variables, and hide the credentials of any real cluster, until the block ends."""
@@ -220,9 +207,6 @@ def _environment(values: Mapping[str, str]) -> Iterator[None]:
             os.environ.pop(name, None)
         yield
 
-
-#: The oldest cluster version that a test cluster may have. A new cluster rises to its newest version in one step.
-VERSION = 9
 
 __all__ = [
     "Cluster",

@@ -220,11 +220,6 @@ class Uploads(Cluster):
         cluster.fault = lambda method, path: (200, {"job": job, "tasks": []} if "/tasks" in path else job)
         self.assertRaisesRegex(tenure.TenureError, "before it had all its tasks", list, client.job("a").results())
 
-    def test_a_node_without_jobs_is_called_old(self) -> None:
-        cluster, client = self.start()
-        cluster.fault = lambda method, path: (404, {"code": "not-found", "detail": f"no such path: {path}"})
-        self.assertRaisesRegex(tenure.NotFound, "upgrade it", client.job("a").add, double, [1])
-
     def test_only_a_job_sorts_sets(self) -> None:
         calls = [tenure.Call("a", [[{frozenset(items)}]]) for items in ([0, 8], [8, 0])]
         assert uploads.describe_member(calls[0], (), {}) == uploads.describe_member(calls[1], (), {})

@@ -10,14 +10,12 @@ import unittest
 import warnings
 from datetime import datetime, timedelta
 from typing import Any
-from unittest import mock
 
 from mock_cluster import MockCluster
 from real_cluster import TESTS
 
 import tenure
 from tenure._calls.options import FIELDS, SubmitOptions, TaskOptions
-from tenure._http import transport
 from tenure._submission.describe import sent_fields
 
 SCHEMAS = json.loads((TESTS.parents[2] / "node/api/src/openapi/openapi.json").read_text())["components"]["schemas"]
@@ -114,7 +112,7 @@ class Options(unittest.TestCase):
             assert self.sent(read.with_args("bob", key="mail"), key="1")["payload"] == ["bob", "mail"]
             assert self.sent(read, "bob", "mail", key="2")["payload"] == ["bob", "mail"]
 
-    def test_a_function_keeps_the_arguments_that_release_0_7_0_gave_it(self) -> None:
+    def test_a_function_keeps_the_arguments_whose_options_yield(self) -> None:
         wrap = functools.wraps(lambda: 0)
         for function in (lambda headers=None: 0, lambda **more: 0, wrap(lambda **more: print(more))):
             with self.assertWarnsRegex(RuntimeWarning, "`headers` goes to the function"):
@@ -148,17 +146,6 @@ class Options(unittest.TestCase):
         for function in (taking(lambda: 0), delegating(lambda: 0), lambda backoff: 0):
             with self.assertWarnsRegex(RuntimeWarning, "`backoff` goes to the function"):
                 self.sent(tenure.task(name="plain")(passing(function)), backoff=30)
-
-    def test_a_cluster_without_headers_gets_named_arguments_by_position(self) -> None:
-        def old_node(*request: Any, exchange: Any = transport.exchange) -> Any:
-            refusal = b'{"type": "about:blank#invalid", "code": "invalid", "detail": "unknown field `headers`"}'
-            answer = mock.Mock(status=400, headers={"content-type": "application/problem+json"}, body=refusal)
-            return answer if b'"headers"' in request[-1] else exchange(*request)
-
-        pair = tenure.task(name="pair")(lambda left, right: 0)
-        with mock.patch.object(transport, "exchange", old_node):
-            assert self.sent(pair, right=2, left=1)["payload"] == [1, 2]
-            self.assertRaises(tenure.Invalid, self.sent, pair, 1, right=2, headers={"a": "b"})
 
     def test_the_names_of_our_own_parameters_are_free(self) -> None:
         named = {"kind": 1, "name": 2, "function": 3}

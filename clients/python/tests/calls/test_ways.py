@@ -10,14 +10,13 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from datetime import datetime, timedelta, timezone
 from typing import Any, NamedTuple
-from unittest import TestCase, mock
+from unittest import TestCase
 
 from real_cluster import TESTS, RealCluster
 
 import tenure
 from tenure._calls.options import FIELDS
 from tenure._submission.describe import sent_fields
-from tenure._submission.undo import record_undo
 from tenure.batch.uploads import announced
 
 from .test_options import properties
@@ -71,15 +70,6 @@ class Table(TestCase):
     def test_a_job_reserves_room_for_the_hooks_of_its_tasks(self) -> None:
         task = {"kind": "a", "payload_text": "", "on_failure": {"kind": "b", "payload_text": "x" * 5000}}
         assert announced([task], 2)["expected_bytes"] > 10_000
-
-    def test_an_old_node_gets_the_short_form_of_an_undo_task(self) -> None:
-        call = tenure.task(name="clean", needs={"a": "b"}, resources={"cpus": 1})(lambda: 0).with_args()
-        refusal = tenure.TenureError("unknown field `task`", code="invalid")
-        send = mock.Mock(side_effect=[refusal, None, refusal])
-        with self.assertWarnsRegex(RuntimeWarning, "without the needs of its decorator"):
-            record_undo(call, {}, send)
-        send.assert_called_with({"kind": "clean", "payload": "", "resources": {"cpus": 1}})
-        self.assertRaises(tenure.TenureError, record_undo, call, {"retries": 1}, send)
 
 
 class Ways(RealCluster):

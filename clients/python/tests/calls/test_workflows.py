@@ -202,9 +202,3 @@ class Refusals(Cluster):
         self.assertRaisesRegex(ValueError, "`key`", client.signal_with_start, "digest", "event", key="")
         self.assertRaisesRegex(TypeError, "`user`", client.signal_with_start, "digest", "event", key="a", user=1)
         assert cluster.requests == []
-
-    def test_an_older_node_gets_no_submission_in_place_of_a_signal_with_start(self) -> None:
-        cluster, client = self.start()
-        cluster.fault = lambda *_: (404, {"code": "not-found", "detail": "no such path: /v1/signals"})
-        self.assertRaisesRegex(tenure.NotFound, "upgrade", client.signal_with_start, "digest", "event", key="a")
-        assert cluster.requests == ["POST /v1/signals"]

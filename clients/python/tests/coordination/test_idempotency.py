@@ -15,7 +15,7 @@ from tenure._http.proxies import Unreached
 from .shared import SharedCluster, losing_response
 
 
-def as_old_cluster():
+def without_revisions():
     return mock.patch.object(Transport, "_recent_revision", return_value=None)
 
 
@@ -80,9 +80,9 @@ class LostResponses(SharedCluster):
     def since(self):
         return self.send("GET", "/v1/idempotency")["since"]
 
-    def test_an_old_cluster_gets_no_write_twice(self):
+    def test_no_write_is_repeated_if_a_proxy_blocks_revisions(self):
         queue, session = self.client.queue(self.name), self.client.session(LONG)
-        with as_old_cluster():
+        with without_revisions():
             with losing_response("POST", "/items"), self.assertRaises(tenure.Unavailable) as raised:
                 queue.push("a")
             assert raised.exception.maybe_applied and queue.waiting_items() == 1

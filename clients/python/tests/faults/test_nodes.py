@@ -3,25 +3,17 @@
 from __future__ import annotations
 
 import io
-import os
-import shlex
 import subprocess
 import sys
 import tempfile
 import unittest
 from contextlib import redirect_stderr
 from pathlib import Path
-from unittest import mock
 
 import tenure
 from tenure import testing
 
 from .held import doubled
-
-OLD_BINARY = """#!/bin/sh
-case "$*" in *--control*) echo "error: unexpected argument '--control' found" >&2; exit 2 ;; esac
-exec {binary} "$@"
-"""
 
 SUITE = """
 import tenure.testing
@@ -84,15 +76,6 @@ class Nodes(unittest.TestCase):
             for groups in ([[0]], [[0], []], [[0], [0]]):
                 self.assertRaisesRegex(ValueError, "two or more groups", cluster.faults.partition, *groups)
         self.assertRaisesRegex(tenure.TenureError, "has ended", cluster.faults.kill, 0)
-
-    def test_an_older_binary_runs_tasks_and_refuses_faults(self) -> None:
-        with tempfile.TemporaryDirectory() as directory:
-            old = Path(directory, "tenure")
-            old.write_text(OLD_BINARY.format(binary=shlex.quote(os.environ["TENURE_BINARY"])))
-            old.chmod(0o755)
-            with mock.patch.dict(os.environ, TENURE_BINARY=str(old)), testing.cluster(doubled) as cluster:
-                self.assertRaisesRegex(tenure.TenureError, "lacks `tenure dev --control`", cluster.faults.kill, 0)
-                assert cluster.submit(doubled, 2).result(60) == 4 and cluster.faults.master() == 0
 
     def test_a_failed_block_prints_its_faults(self) -> None:
         with redirect_stderr(io.StringIO()) as output, self.assertRaises(KeyError), testing.cluster(doubled) as cluster:

@@ -7,7 +7,6 @@ from typing import Any
 from unittest import mock
 from urllib.parse import parse_qsl, urlsplit
 
-import tenure
 from tenure._workflows import cache
 from tenure._workflows.cache import Snapshot, StepCache
 from tenure._workflows.cluster import ClusterStore
@@ -67,15 +66,6 @@ class Reads(unittest.TestCase):
         self.read({"steps": [step("a", 1)], "cursor": "x"}, store=(store := self.attempt()))
         self.cache.forget("t1")
         assert self.read({"steps": [], "cursor": "x", "is_partial": True}, store=store).keys() == {"a"}
-
-    def test_an_older_node_is_not_offered_a_cursor_for_a_while(self) -> None:
-        page = {"steps": [step("a", 1)]}
-        assert self.read(tenure.Invalid("unknown parameter `since`", code="invalid"), page).keys() == {"a"}
-        self.read(page)
-        assert self.queries == [{}]
-        with mock.patch.object(cache, "now", return_value=cache.now() + cache.REFUSAL_PAUSE):
-            self.read(page)
-        assert self.queries == [{"since": "0"}]
 
     def test_small_children_need_no_request(self) -> None:
         record = parent(1, tasks=[CHILD])

@@ -14,7 +14,6 @@ from unittest import mock
 import tenure.testing
 from steps import branches, cases, events, flows
 from steps.flows import SEEN
-from tenure._workflows.cluster import ClusterStore
 from tenure._workflows.local.store import LocalStore
 from tenure._workflows.records import Records
 
@@ -162,17 +161,6 @@ class WithCluster(Anywhere, cases.Base):
             stack.enter_context(mock.patch.object(Records, "read", read_after_message))
             task.signal("go", None)
             assert task.result(60) == "hello"
-
-    def test_a_cancelled_wait_requeues_its_signal_if_the_cluster_cannot_withdraw_it(self) -> None:
-        withdraw = ClusterStore.withdraw
-
-        def as_in_version_10(store: ClusterStore, record: Any, *, is_cancelled: bool) -> Any:
-            return withdraw(store, {**record, "can_withdraw": False}, is_cancelled=is_cancelled)
-
-        with mock.patch.object(ClusterStore, "withdraw", as_in_version_10), self.assertLogs("tenure") as logs:
-            self.test_a_cancelled_wait_leaves_a_later_signal_to_the_next_one()
-            self.test_a_cancelled_wait_puts_back_the_signal_that_it_has_taken()
-        assert "`message-1` has taken the signal `message`" in str(logs.output)
 
     def test_a_branch_at_a_shared_semaphore_is_not_cut_off(self) -> None:
         tasks = [self.client.submit(branches.at_semaphore, "shared") for _ in range(2)]

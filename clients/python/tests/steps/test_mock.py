@@ -18,6 +18,7 @@ from tenure._worker.runner import Runner
 from tenure._workflows.operations import Operations
 
 FULL = (507, {"code": "quota", "detail": "the cluster is full"})
+OUT_OF_STEPS = (413, {"code": "too-large", "reason": "too-many-steps", "detail": "at most 1000 steps"})
 
 #: The schema of the body of each route.
 BODIES = {
@@ -78,19 +79,6 @@ class InThreads(Mocked, cases.InThreads):
         self.check_order(flows.order, "outage")
         assert SEEN["outage"] == ["charge"]
 
-    def test_a_step_waits_for_an_upgrade(self) -> None:
-        old_node = (404, {"code": "not-found", "detail": "no such path: /v1/tasks/t1/steps/store"})
-        old_cluster = (400, {"code": "invalid", "detail": "this needs cluster version 8; the version rises"})
-        self.answer("/store", *[old_cluster, old_node] * 3)
-        with self.assertLogs("tenure", "WARNING") as logs:
-            task = self.client.submit(flows.three, 1)
-            assert (task.result(60), task.status()["attempts"]) == (4, 1)
-        assert sum("waits for an upgrade" in line for line in logs.output) == 1
-
-    def test_with_an_older_node_no_attempt_gets_the_class_of_an_error(self) -> None:
-        self.answer("/store", (422, {"code": "invalid", "detail": "invalid request: unknown field `error_detail`"}))
-        self.check_caught(("no funds", None))
-
     def test_a_stop_ends_the_repetitions(self) -> None:
         self.answer("/store", *[(503, {"code": "no-quorum"})] * 10_000)
         task = self.client.submit(flows.three, 1)
@@ -111,7 +99,7 @@ class InThreads(Mocked, cases.InThreads):
         self.check_pause(self.client.submit(flows.fan_out, 2), "pack", "the cluster is full")
 
     def test_a_refused_value_holds_the_task_so_that_its_code_does_not_repeat(self) -> None:
-        self.answer("/store", None, (413, {"code": "too-large", "detail": "at most 1000 steps"}))
+        self.answer("/store", None, OUT_OF_STEPS)
         self.check_pause(self.client.submit(flows.three, 1), "b", "the step `b` was refused: at most 1000 steps")
         assert dict(self.cluster.bodies)["suspend"]["needs_resume"]
 
@@ -122,14 +110,8 @@ class InThreads(Mocked, cases.InThreads):
     def test_only_the_limit_of_steps_advises_a_restart(self) -> None:
         self.check_pause(self.client.submit(events.slip, "name"), "", "NameError")
         assert "--restart" not in dict(self.cluster.bodies)["suspend"]["pause"]
-        self.answer("/store", None, (413, {"code": "too-large", "detail": "at most 1000 steps"}))
+        self.answer("/store", None, OUT_OF_STEPS)
         self.check_pause(self.client.submit(flows.three, 1), "b", "--restart` starts over and repeats every step")
-
-    def test_a_race_and_a_retry_pause_on_an_older_node(self) -> None:
-        self.answer("/wait", None, (422, {"code": "invalid", "detail": "invalid request: unknown field `of`"}))
-        self.check_pause(self.client.submit(events.race), "", "needs cluster version 9")
-        self.answer("/retry", (404, {"code": "not-found", "detail": "no such path: /v1/tasks/t1/steps/retry"}))
-        self.check_pause(self.client.submit(events.stubborn), "mail", "needs cluster version 9")
 
     def test_a_race_of_asyncio_decides_nothing_without_numbers_for_the_ends(self) -> None:
         with self.assertLogs("tenure", "WARNING") as logs:
@@ -137,16 +119,10 @@ class InThreads(Mocked, cases.InThreads):
             self.check_pause(task, "", "decide a race with `first`")
         assert "race of asyncio" in str(logs.output) and not SEEN[task.id]
 
-    def test_a_patch_is_a_plain_step_in_an_older_cluster(self) -> None:
-        for detail in ("unknown field `is_patch`", "this needs cluster version 10"):
-            self.answer("/store", (422, {"code": "invalid", "detail": detail}))
-            assert self.client.submit(events.check_patch).result(60) is True
-            assert "is_patch" not in dict(self.cluster.bodies)["store"]
-
     def test_an_undo_task_pauses_if_the_cluster_does_not_name_its_step(self) -> None:
         known = len(self.notes)
         self.client.submit(events.refund_by_value)
-        lines = self.until(lambda: [line for line in self.notes[known:] if "needs cluster version 10" in line])
+        lines = self.until(lambda: [line for line in self.notes[known:] if "cannot find the step" in line])
         self.check_pause(self.client.task(lines[0].partition("#")[0]), "", "`undone_value`")
 
     def test_a_call_takes_its_result_from_its_step(self) -> None:

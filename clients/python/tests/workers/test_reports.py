@@ -14,17 +14,17 @@ import tenure
 class Reports(Cluster):
     def test_a_function_runs_once_although_no_report_gets_through_and_its_attempt_comes_again(self) -> None:
         cluster, _ = self.start()
-        runs = []
+        runs, attempt = [], {"id": "t1", "attempt": "t1#1", "fence": 7, "kind": "pay"}
 
         @tenure.task
         def pay() -> None:
             runs.append(tenure.current().fence)
 
         def answer(method: str, path: str) -> Answer | None:
-            if path.endswith(("/complete", "/fail")):
-                return 403, {}
+            if path.endswith(("/results", "/complete", "/fail")):
+                return 403, {"code": "forbidden"}
             if path.endswith("/poll") and not has_left():
-                return 200, {"tasks": [{"id": "t1", "attempt": "t1#1", "fence": 7, "kind": "pay", "once_key": "a"}]}
+                return 200, {"tasks": [{**attempt, "once_key": "a", "at_most_once": False}]}
             return None
 
         def has_left() -> bool:
@@ -37,7 +37,7 @@ class Reports(Cluster):
 
     def test_a_bad_gateway_costs_no_result(self) -> None:
         cluster, client = self.start()
-        failing = {"poll", "heartbeat", "complete"}
+        failing = {"poll", "heartbeat", "results", "complete"}
 
         def fail_once(method: str, path: str) -> Answer | None:
             verb = path.rpartition("/")[2]
@@ -46,7 +46,7 @@ class Reports(Cluster):
             failing.remove(verb)
             return 502, {"message": "bad gateway"}
 
-        cluster.fault = fail_once
+        cluster.fault, cluster.accepts_moves = fail_once, True
         self.work(cluster, double, ttl=5.0)
         assert client.submit(double, 2).result(20) == 4
         assert cluster.tasks["t1"]["attempts"] == 1
@@ -55,6 +55,7 @@ class Reports(Cluster):
         cluster, client = self.start()
         refusals: list[Answer] = [(429, {"code": "slow-down"}), (408, {}), (503, {"code": 503}), (500, {})]
         left = {verb: list(refusals) for verb in ("poll", "heartbeat", "checkpoint", "complete")}
+        left["results"] = refusals[:1]  # A batch is not repeated. Its results are sent one by one instead.
 
         @tenure.task
         def save() -> int:
@@ -65,19 +66,19 @@ class Reports(Cluster):
             answers = left.get(path.rpartition("/")[2])
             return answers.pop() if answers else None
 
-        cluster.fault = refuse
+        cluster.fault, cluster.accepts_moves = refuse, True
         self.work(cluster, save, ttl=5.0)
         assert client.submit(save).result(20) == 1
         self.until(lambda: not any(left.values()))
-        assert cluster.tasks["t1"]["attempts"] == 1 and cluster.requests.count("POST /v1/workers") == 1
+        assert cluster.tasks["t1"]["attempts"] == 1 and [*cluster.workers] == [cluster.tasks["t1"]["worker"]]
 
     def test_a_write_is_repeated_after_429_but_not_after_408(self) -> None:
         cluster, client = self.start()
         answers: list[Answer] = [(429, {}), (408, {})]
-        cluster.fault = lambda method, path: answers.pop(0) if method == "PUT" else None
+        cluster.fault = lambda method, path: answers.pop(0) if method == "POST" else None
         with self.assertRaises(tenure.Unavailable) as raised:
-            client.kv.put("a", "1")
-        assert raised.exception.maybe_applied and cluster.requests.count("PUT /v1/kv/a") == 2
+            client.schedules.run("a")
+        assert raised.exception.maybe_applied and cluster.requests.count("POST /v1/schedules/a/run") == 2
 
     def test_a_report_that_cannot_be_sent_is_replaced_by_a_failure(self) -> None:
         cluster, client = self.start()

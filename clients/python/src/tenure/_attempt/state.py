@@ -42,7 +42,7 @@ class Assignment(NamedTuple):
     may_repeat: bool = False
     #: True for the undo task of a step.
     undoes_step: bool = False
-    #: The ``task`` and the ``step`` that it undoes. A cluster before version 10 does not send them.
+    #: The ``task`` and the ``step`` that it undoes. A task that was submitted before cluster version 10 has none.
     undoes: Mapping[str, str] | None = None
     #: The end of the attempt's time limit, as a value of ``now()``.
     deadline: float = math.inf

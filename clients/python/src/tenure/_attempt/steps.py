@@ -43,10 +43,6 @@ class RunningStep:
     mistake: Mistake | None = None
 
 
-# The class reports the public module as its origin.
-RunningStep.__module__ = "tenure.attempts"
-
-
 class Steps:
     """The steps of one attempt."""
 

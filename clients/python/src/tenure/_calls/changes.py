@@ -19,7 +19,7 @@ class Changes(PolicyOptions, total=False):
 
 
 def changed_fields(changes: Changes, resources: Resources | None) -> dict[str, Any]:
-    """Return the fields of a request. Empty ones are left out, so that older nodes accept it."""
+    """Return the fields of a request. Empty ones are left out."""
     check_options(changes, Changes)
     options = fields_of({**changes, "headers": None})
     if headers := changes.get("headers"):

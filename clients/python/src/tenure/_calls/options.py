@@ -97,7 +97,7 @@ def merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str,
 
 
 def fields_of(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of a new task. An option that is not set has none, so that older nodes accept the task."""
+    """Return the fields of a new task. An option that is not set has none."""
     return {field: item for name, value in given(options).items() for field, item in FIELDS[name](value).items()}
 
 
@@ -155,7 +155,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "attached_to": lambda session: {"attached_to": session if isinstance(session, str) else SessionId.of(session)},
 }
 
-#: The options that go to the function instead if it has a parameter of that name, as they do in release 0.7.0.
+#: The options that go to the function instead if it has a parameter of that name.
 YIELDING = frozenset({"backoff", "backoff_max", "jitter", "headers", "attached_to", "survive_outage", "resources"})
 YIELDING_IN_SCHEDULES = YIELDING | {"start", "deadline"}
 

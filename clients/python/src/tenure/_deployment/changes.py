@@ -8,16 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .._http import Transport, escape, is_transient
-from ..errors import TenureError
+from .._http import Transport, escape
 
 
 def is_unchanged(http: Transport, name: str, new: Mapping[str, Any]) -> bool:
     """Return true if a node confirms that a schedule has this definition."""
-    try:
-        response = http.send("PUT", f"/v1/schedules/{escape(name)}", {**new, "compare_only": True}, repeatable=True)
-    except TenureError as error:
-        if is_transient(error):
-            raise
-        return False  # A node before release 0.11.0 refuses the field. The deployment itself reports other causes.
+    response = http.send("PUT", f"/v1/schedules/{escape(name)}", {**new, "compare_only": True}, repeatable=True)
     return bool(response.json()["is_unchanged"])

@@ -441,7 +441,7 @@ class Parameters:
     def _unmarked(self, value: Any) -> list[Any]:
         """Infer the arguments of an input without marks from the signature.
 
-        Such an input is from release 0.3.0, from another language, or for a task that was submitted by its name.
+        Such an input is from another language, for a task that was submitted by its name, or stored by release 0.3.0.
         """
         if not self._signature.parameters:
             if value not in (None, [], {}) and not _is_hook_input(value):
@@ -464,14 +464,14 @@ class Parameters:
         # The list is one argument if it fits the first annotation and its first item does not, as `[1, 2]` for
         # `list[int]`. A first item of `None` proves nothing, because many annotations omit `None`.
         if may_be_one and value[0] is not None and not self.expected.may_be_first_argument(value[0]):
-            # Earlier releases have split such a list, and a caller may rely on that despite the annotation.
+            # With an item for each parameter, the caller may have meant several arguments despite the annotation.
             if len(value) == len(self._positional):
                 log([f"a list for `{self._name}` {doubt}, and is taken as 1, as the first annotation says"])
             return [value]
         remedy = f'annotate the first parameter, or send {{"{TAG}": "call", "args": […]}}'
         if len(value) != len(self._positional):
             raise ValueError(f'the list {doubt}; send {{"{TAG}": "call", "args": […]}}')
-        # A value for each parameter is what release 0.3.0 sends, and what `submit("add", [1, 2])` means.
+        # A value for each parameter is what `submit("add", [1, 2])` means.
         if may_be_one:
             log([f"a list for `{self._name}` {doubt}, and is taken as {len(value)}; {remedy}"])
         return value

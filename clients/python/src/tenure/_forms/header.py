@@ -3,8 +3,8 @@
 The call ``purge(a, b, dry_run=True)`` is sent as a list of three values, which does not say that the third one was
 passed by name. The input cannot be extended: workers of other languages read it as a list, and its bytes identify a
 task of a job and are part of a child's idempotency key. So the names travel in a header, here ``purge(-, -, dry_run)``.
-The header begins with the task type, because a hook in a worker of release 0.8.0 may copy it to a task of another type,
-where it must be ignored.
+The header begins with the task type, because a stored task may have a copy of the header of a task of another type,
+which must be ignored.
 
 A *seal* may follow the names, as in ``purge(-, -, dry_run, {"input":"3610a686"})``. It is a JSON object with:
 
@@ -14,9 +14,6 @@ A *seal* may follow the names, as in ``purge(-, -, dry_run, {"input":"3610a686"}
   such as a string for an ``int``. If the worker finds any other mismatch, it runs another version of the code.
 * ``"by_name":true`` instead of claims, if the caller has submitted the task by the name of its type, and so does not
   know the annotations.
-
-The seal has no header of its own, because workers of earlier releases hide only ``tenure-names`` from the application,
-and need it to recognise a call from Python. They take the seal for the name of an argument that the call lacks.
 """
 
 from __future__ import annotations
@@ -78,7 +75,7 @@ def headers_for(kind: str, names: Names, seal: str = "", seal_place: int = 0) ->
     """Return the header for these names and this seal, if there are any.
 
     ``seal_place`` is the position in the list of names at which the seal is written, and the list is padded with ``-``
-    up to it. It must be beyond the last argument, or an older worker would take the seal for that argument's name.
+    up to it. It is beyond the last argument.
     """
     entries = [UNNAMED] * (seal_place if seal else max(names, default=-1) + 1)
     for position, name in names.items():
@@ -119,19 +116,6 @@ def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str
 def own_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the headers that the application has set."""
     return {name: value for name, value in headers.items() if name != HEADER}
-
-
-def without_names(body: Any) -> Any:
-    """Return the body of a request without the header, for a cluster before version 8, which refuses all headers."""
-    if isinstance(body, list):
-        return [*map(without_names, body)]
-    if not isinstance(body, dict):
-        return body
-    return {field: without_names(value) for field, value in body.items() if not _has_only_names(field, value)}
-
-
-def _has_only_names(field: str, value: object) -> bool:
-    return field == "headers" and isinstance(value, dict) and value.keys() == {HEADER}
 
 
 #: The maximum number of headers of a task, and the maximum size of all their names and values in bytes.

@@ -1,7 +1,7 @@
 """Marks: white space around the JSON of a task's input, which tells a Python worker how the function was called.
 
 The calls ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. The JSON cannot change, because workers of
-earlier releases and of other languages read it, too. But they ignore white space, so the caller adds two facts in it.
+other languages read it, too. But they ignore white space, so the caller adds two facts in it.
 ``Input.sent`` writes them for the caller, and ``Origin.of`` reads them for the receiver.
 
 **After the JSON: the number of arguments.** The caller appends ``MARK`` (two spaces), and then one character for each
@@ -44,8 +44,7 @@ class Input(NamedTuple):
     #: The names of the arguments that were passed by name, by their positions.
     names: Names
     #: An argument position that neither the call nor the function has. The header is a list of argument names, such as
-    #: ``purge(-, -, dry_run)``, and has the seal at this position. A worker of an earlier release, which knows no seal,
-    #: then takes it for the name of an argument that the call lacks.
+    #: ``purge(-, -, dry_run)``, and has the seal at this position.
     free_place: int
 
     def sent(self, kind: str, *, keeps_bytes: bool = False) -> tuple[str, dict[str, str]]:

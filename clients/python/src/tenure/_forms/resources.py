@@ -22,7 +22,7 @@ def amounts_of(resources: Resources) -> dict[str, int]:
 def resources_field(resources: Resources) -> dict[str, Any]:
     """Return the ``resources`` field of a request, with the amounts above zero.
 
-    If there are none, the field is left out, so that older nodes, which do not know it, accept the request.
+    If there are none, the field is left out.
     """
     amounts = {name: amount for name, amount in amounts_of(resources).items() if amount}
     return {"resources": amounts} if amounts else {}

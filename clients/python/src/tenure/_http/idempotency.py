@@ -4,18 +4,16 @@ Suppose that a node dies after it has received the write of a key, but before it
 doubt*: it may have been executed. The client tries it again at another node, and the cluster recognises the repetition
 by its idempotency key.
 
-Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the transport first asks each
-node for a recent revision, which only a node that supports the key returns. The write carries that revision, so that
-the cluster can refuse it with ``compacted`` if it may have forgotten the key since. The command line has the same
-rules.
+The transport first asks each node for a recent revision. The write carries that revision, so that the cluster can
+refuse it with ``compacted`` if it may have forgotten the key since. If a proxy blocks the request for a revision, the
+write has no key, and is not repeated once it is in doubt. The command line has the same rules.
 
 The transport calls ``begin_try`` before each try. If the try fails, it calls ``refused`` if the node has responded with
 an error, and ``end_try`` if there was no response.
 
 Invariants:
 
-* Once a try may have been executed, all further tries have its key and its revision, and go only to nodes that support
-  them.
+* Once a try may have been executed, all further tries have its key and its revision.
 """
 
 from __future__ import annotations
@@ -44,12 +42,12 @@ class WriteIdentity:
         return self._since is not None or not self.is_in_doubt
 
     def begin_try(self, recent: int | None) -> dict[str, str]:
-        """Return the headers for a try. ``recent`` is the node's revision, or ``None`` if it supports no keys."""
+        """Return the headers for a try. ``recent`` is the node's revision, or ``None`` if it is unknown."""
         if not self.is_in_doubt:
             self._since = recent
         elif recent is None or self._since is None:
-            # An earlier try may have been executed, and either this node or that try knows no idempotency keys.
-            raise Unreached("it is too old to repeat a write", sent=False)
+            # An earlier try may have been executed, and either that try or this one has no idempotency key.
+            raise Unreached("a write cannot be repeated without `GET /v1/idempotency`", sent=False)
         self._was_in_doubt, self.is_in_doubt = self.is_in_doubt, True
         return {} if self._since is None else {"Idempotency-Key": self._key, "Idempotency-Since": str(self._since)}
 

@@ -1,4 +1,4 @@
-"""The header that makes new tasks the children of the attempt that submits them. Older nodes ignore it."""
+"""The header that makes new tasks the children of the attempt that submits them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Recognises responses that do not come from a node: redirects, login pages and errors of proxies.
 
 A proxy can send any status code, so the code does not show who has responded. ``is_from_node`` therefore looks for
-something that the nodes of all releases send: the schema ``tenure/v1`` in a JSON response, the type ``about:blank#…``
+something that every node sends: the schema ``tenure/v1`` in a JSON response, the type ``about:blank#…``
 in an error, or the header ``x-revision`` or ``x-offset`` with a raw value. The command line does the same. For any
 other response, ``failure`` chooses the exception.
 """

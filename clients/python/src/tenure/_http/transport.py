@@ -52,9 +52,7 @@ from .._base.backoff import next_pause
 from .._base.clock import now
 from .._base.text import json_text
 from .._base.tokens import Hidden
-from .._compat import is_unknown_field, needs_upgrade
 from .._fork import PerProcess, process
-from .._forms.header import without_names
 from ..errors import NotFound, TenureError, Unavailable, of_problem
 from . import proxies
 from .dev import Follower, OtherCluster
@@ -487,7 +485,7 @@ class Transport:
     def _ask_with_idempotency_key(
         self, node: str, request: _Request, identity: WriteIdentity, end: float, node_count: int, hangup: Hangup
     ) -> Reply:
-        """Send one try of a write to one node, with an idempotency key if the node supports that."""
+        """Send one try of a write to one node, with an idempotency key if the node gives a revision for it."""
         method, path, body, headers = request
         try:
             recent = self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, node_count), hangup)
@@ -537,14 +535,14 @@ class Transport:
         return True
 
     def _recent_revision(self, node: str, try_limit: float, hangup: Hangup) -> int | None:
-        """Return a recent revision to send with an idempotency key, or ``None`` if this node ignores such keys."""
+        """Return a recent revision to send with an idempotency key, or ``None`` if a proxy blocks the request."""
         known, sent_at = self._revisions.get(node), now()
         if known and sent_at - known[1] < RECENT:
             return known[0]
         since: int | None = None
         try:
             # A proxy may pass on only certain paths.
-            with suppress(NotFound, proxies.NotANode):
+            with suppress(proxies.NotANode):
                 reply = self._ask(node, "GET", "/v1/idempotency", None, {}, max(try_limit, 0.001), 0.0, hangup)
                 since = reply.json().get("since")
         except Unreached as unreached:
@@ -647,13 +645,7 @@ class Transport:
         reply = Reply(response.status, response.headers, response.body, node, sent_at)
         if reply.status >= 400:
             problem = reply.json()
-            try:
-                raise of_problem(reply.status, problem if isinstance(problem, dict) else {})
-            except TenureError as refusal:  # A plain variable would form a cycle with the traceback.
-                if not (is_unknown_field(refusal) or needs_upgrade(refusal)) or (older := without_names(body)) == body:
-                    raise
-            # The cluster is too old for the header with the names of the arguments, so the body is sent without it.
-            return self._ask(node, method, path, older, headers, try_limit, wait, hangup, longest)
+            raise of_problem(reply.status, problem if isinstance(problem, dict) else {})
         return reply
 
     def _connection(self, node: str, try_limit: float) -> tuple[http.client.HTTPConnection, bool]:

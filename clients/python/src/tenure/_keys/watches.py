@@ -88,7 +88,7 @@ class KeyWatcher:
         self._has_markers = markers
         #: All changes up to this revision have been yielded.
         self._revision = 0
-        #: The header that names the cluster of that revision. Nodes before release 0.11.0 do not send it.
+        #: The header that names the cluster of that revision.
         self._cluster: dict[str, str] = {}
         #: The last key of each page of the latest snapshot, except for the final page, and the revisions of all pages.
         self._last_keys: list[str] = []
@@ -113,10 +113,10 @@ class KeyWatcher:
     def _page(self, after: str) -> Any:
         """Return the page after this key. Raises ``compacted`` if it is from another cluster than the first page."""
         reply = self._poller.http.send("GET", f"{self._path}&after={escape(after)}")
-        if cluster := cluster_header(reply.headers.get(CLUSTER_ID)):
-            if after and self._cluster and cluster != self._cluster:
-                raise TenureError("the cluster was restored or rebuilt during the snapshot", code="compacted")
-            self._cluster = cluster
+        cluster = cluster_header(reply.headers.get(CLUSTER_ID))
+        if after and cluster != self._cluster:
+            raise TenureError("the cluster was restored or rebuilt during the snapshot", code="compacted")
+        self._cluster = cluster
         return reply.json()
 
     def _follow(self, first_page: Any) -> Batches[WatchEvent]:

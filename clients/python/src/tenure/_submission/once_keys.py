@@ -4,7 +4,7 @@ Idempotency keys are global, and not per task type. Suppose that ``charge`` was 
 that ``ship`` is then submitted with the same key. The cluster returns the first task, and ``ship`` never runs. The
 caller must be told so.
 
-The field for the idempotency key has the older name ``once_key``.
+The field for the idempotency key is called ``once_key``.
 """
 
 from __future__ import annotations
@@ -13,9 +13,8 @@ import logging
 from typing import Any
 
 from .._base.text import printable
-from .._http import Transport, escape
+from .._http import Transport
 from .._http.bound import SessionId, cluster_header
-from ..errors import TenureError
 from .hooks import tell_submitted
 
 
@@ -29,9 +28,9 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     headers = cluster_header(session.cluster if isinstance(session, SessionId) else None)
     recorded = http.send("POST", "/v1/tasks", new, headers=headers, repeatable=True).json()
     id, new_kind = recorded["id"], new["kind"]
-    # `fresh` is false if the key belonged to an earlier task already.
-    recorded_kind = new_kind if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
-    if recorded_kind in (new_kind, None):
+    # The response has a type only if the key belongs to an earlier task whose record exists.
+    recorded_kind = recorded.get("kind", new_kind)
+    if recorded_kind == new_kind:
         if recorded.get("state") in ("failed", "lost", "cancelled") and "note" in recorded:
             logging.getLogger("tenure").warning("%s", printable(recorded["note"]))
         tell_submitted(new, id)
@@ -42,14 +41,3 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     )
     logging.getLogger("tenure").warning("%s", why)
     return id, why
-
-
-def _kind_of(http: Transport, id: str) -> str | None:
-    """Look up the type of a task, which a node of an earlier release does not include in its response."""
-    try:
-        return str(http.send("GET", f"/v1/tasks/{escape(id)}").json()["kind"])
-    except TenureError as error:
-        if error.code in ("not-found", "forbidden"):
-            return None  # The caller cannot read its result either.
-        error.maybe_applied = True
-        raise

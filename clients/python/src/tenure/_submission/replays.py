@@ -47,7 +47,7 @@ def _of_repeats(http: Transport, id: str, chosen: Collection[str | None], previe
     except TenureError as error:
         if is_transient(error):
             raise
-        return None  # The node is too old for steps, or the token cannot read them, or the replay is refused, too.
+        return None  # The token cannot read the steps, or the replay is refused, too.
 
     listed = _listed([*(it["name"] for it in steps), *in_children])
     text = f"the replay of {id} repeats steps that were not undone, with new idempotency keys: {listed}"

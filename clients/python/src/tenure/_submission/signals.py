@@ -18,7 +18,7 @@ def describe_signal(value: Any, id: str | None) -> dict[str, Any]:
 def signal_or_start(http: Transport, new: dict[str, Any], name: str, signal: dict[str, Any]) -> str:
     """Queue a signal in the unfinished task with the key of a described task, or in a new one. Returns its id.
 
-    An older cluster refuses this. A submission and a signal cannot replace it, since the task may end between them.
+    A separate submission and signal cannot replace it, since the task may end between them.
     """
     id: str = http.send("POST", "/v1/signals", {"task": new, "name": name, **signal}, repeatable=True).json()["task"]
     tell_submitted(new, id)

@@ -11,9 +11,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
-from .._compat import is_unknown_field, needs_upgrade
 from .._forms.marks import MARK
-from ..errors import TenureError
 from ..tasks import Call
 from .describe import describe, sent_fields
 
@@ -30,24 +28,12 @@ def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType
 
 
 def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:
-    """Send the undo task of an attempt.
-
-    A node before release 0.9.0 accepts only the fields in ``_SHORT_FORM``. For such a node, the other options of the
-    decorator are dropped with a warning. Options that the caller has given explicitly are never dropped.
-    """
+    """Send the undo task of an attempt."""
     new = describe_undo(call, options)
     # A call without arguments is sent with an empty input.
     if new["payload_text"].lstrip() in ("null", f"null{MARK}"):
         new["payload_text"] = ""
-    try:
-        send({"task": new})
-    except TenureError as error:
-        if not (is_unknown_field(error) or needs_upgrade(error)) or sent_fields(options).keys() - _SHORT_FORM:
-            raise
-        # An old node has refused the request, so it is sent again in the short form.
-        del new["queue"]
-        new["payload"] = new.pop("payload_text")
-        send(_without(new, sorted(new.keys() - _SHORT_FORM), "the nodes need an upgrade for that"))
+    send({"task": new})
 
 
 def _without(new: Mapping[str, Any], names: list[str], why: str) -> dict[str, Any]:
@@ -59,6 +45,3 @@ def _without(new: Mapping[str, Any], names: list[str], why: str) -> dict[str, An
 
 #: The beginnings of the fields that an undo task cannot have.
 _NOT_FOR_UNDO = ("start_", "deadline_", "limits", "one_per", "survive_outage")
-
-#: The fields that all nodes take for the undo task of an attempt.
-_SHORT_FORM = frozenset({"kind", "payload", "headers", "resources"})

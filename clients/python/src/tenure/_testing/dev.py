@@ -28,21 +28,18 @@ from .lines import Lines
 
 @contextmanager
 def running(nodes: int, directory: Path, environment: Mapping[str, str], program: Sequence[str] = ()) -> Iterator[Dev]:
-    """Run ``tenure dev`` during the block. An older binary runs without ``--control``, and then refuses orders.
+    """Run ``tenure dev`` during the block.
 
     ``program`` holds the last arguments, which name a program to run beside the nodes.
     """
-    command = [_binary(), "dev", "-n", str(nodes), "-o", "json", "--data", str(directory / "nodes")]
+    command = [_binary(), "dev", "-n", str(nodes), "-o", "json", "--control", "--data", str(directory / "nodes")]
     dev_environment = {**environment, "TENURE_CONTEXT": str(directory)}
     if not program:
         # With a program, `TMPDIR` stays as it is, because the program may share files with its test there.
         dev_environment["TMPDIR"] = str(directory)
-    # The second set of flags is the fallback for an older binary.
-    for flags in (["--control", *program], []):
-        with closing(Dev([*command, *flags], directory / "log", dev_environment)) as dev:
-            if dev.wait_until_ready():
-                yield dev
-                return
+    with closing(Dev([*command, *program], directory / "log", dev_environment)) as dev:
+        dev.wait_until_ready()
+        yield dev
 
 
 class Dev:
@@ -57,7 +54,6 @@ class Dev:
         self.logs: list[Path] = []
         #: True if an order has failed, or was interrupted.
         self.has_failed = False
-        self._command = command
         self._log = log
         with open(log, "wb") as file:
             pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
@@ -68,8 +64,8 @@ class Dev:
         #: The number of orders without a confirmation. Ctrl-C or the timeout of a test can interrupt the wait for one.
         self._unconfirmed = 0
 
-    def wait_until_ready(self) -> bool:
-        """Wait until the nodes are ready. Returns false if the binary does not know ``--control``."""
+    def wait_until_ready(self) -> None:
+        """Wait until the nodes are ready."""
         text, deadline = b"", time.monotonic() + 2 * TIMEOUT
         # Once the nodes are ready, they are described in one indented JSON object, which ends with an unindented brace.
         while not text.endswith(b"\n}\n") and (line := self._lines.next(deadline)):
@@ -80,18 +76,9 @@ class Dev:
             program = node.get("program") or {}
             self.ports.append(program.get("ports", {}))
             self.logs += [Path(process["log"]) for process in (node, program) if "log" in process]
-        if self.addresses:
-            return True
-        output = text.decode(errors="replace") + self._log.read_text(errors="replace")
-        if self._command[-1] == "--control" and "unexpected argument" in output and "--control" in output:
-            return False
-        raise TenureError(f"the cluster did not start: {output[-OUTPUT_MAX:]}", code="config")
-
-    def check_control(self) -> None:
-        """Raise an error if the binary takes no orders."""
-        if "--control" not in self._command:
-            why = f"{self._command[0]} cannot inject faults into nodes, because it lacks `tenure dev --control`"
-            raise TenureError(why, code="config", hint="upgrade `tenure`, or name a newer one in TENURE_BINARY")
+        if not self.addresses:
+            output = text.decode(errors="replace") + self._log.read_text(errors="replace")
+            raise TenureError(f"the cluster did not start: {output[-OUTPUT_MAX:]}", code="config")
 
     def order(self, order: str, on_event: Callable[[dict[str, Any]], None] = lambda line: None) -> dict[str, Any]:
         """Send an order, such as ``kill n1``, wait until it has been carried out, and return the reply."""

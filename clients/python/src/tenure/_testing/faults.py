@@ -2,8 +2,7 @@
 
 The process ``tenure dev`` runs the nodes. Each fault is sent to it as an *order*, a line of text such as ``kill n1``.
 
-``Dev`` is the handle of that process, and its ``check_control`` raises an error if it cannot take orders. The
-``Timeline`` records each fault.
+``Dev`` is the handle of that process, and the ``Timeline`` records each fault.
 """
 
 from __future__ import annotations
@@ -70,7 +69,6 @@ class Faults:
         """
         if inspect.iscoroutinefunction(workload):
             raise TypeError("the workload must be an ordinary function; let it call asyncio.run()")
-        self._dev.check_control()
         names = [faults] if isinstance(faults, str) else faults
         return chaos.run(self._dev, self._timeline, workload, duration, seed, names)
 
@@ -145,7 +143,6 @@ class Faults:
         self._paused.discard(node)
 
     def _order(self, order: str) -> None:
-        self._dev.check_control()
         self._timeline.note(order)
         self._needs_recovery = True
         self._dev.order(order)

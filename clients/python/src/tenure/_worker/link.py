@@ -21,8 +21,7 @@ from dataclasses import replace
 from typing import Any
 
 from .._base.clock import now
-from .._compat import is_unknown_field
-from .._http import Reply, Transport
+from .._http import Transport
 from .._http.find import Place
 from .._http.hedging import hedged
 from ..errors import NotFound, TenureError, Unavailable
@@ -41,27 +40,20 @@ class Link:
         self._description = description
         # Workers spread over the nodes. If a response is lost, the unused registration simply expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
-        try:
-            reply = self._register(description, repeatable=True, first=first, brief=True)
-        except TenureError as error:
-            if not is_unknown_field(error) or "labels" in description or "resources" in description:
-                raise
-            # A node of release 0.3.0 knows only these fields.
-            plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
-            reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first, brief=True)
+        reply = http.send("POST", "/v1/workers", description, repeatable=True, first=first, brief=True)
         self.http = http.pinned()
         self.http.prepare_failover()
         #: The time at which the registration request was sent. The first lease counts from then.
         self.registered_at = reply.sent_at
-        #: The current node's response to the registration, which says what the node supports.
-        self.registered = registered = reply.json()
+        registered = reply.json()
+        #: The public id of the worker, which the histories of its tasks show.
+        self._id: str = registered["id"]
         self._worker: str = registered["worker"]
         self.ttl: float = registered["ttl_ms"] / 1000
         #: The address of the current node.
         self.node = reply.node
-        #: True if the registration can move to another node. False in cluster version 3, and after the end of the
-        #: registration.
-        self.can_move = registered.get("id") is not None
+        #: True until the end of the registration.
+        self.can_move = True
         #: The number of moves that have been tried. The response to a poll counts only if this number has not changed
         #: since the poll was sent.
         self.moves = 0
@@ -82,23 +74,6 @@ class Link:
         if moves == self.moves:
             self._move_request = (moves, why)
 
-    @property
-    def knows_parents(self) -> bool:
-        """True if a poll at the current node may describe the attempts that wait for children, in ``parents``."""
-        return bool(self.registered.get("knows_parents"))
-
-    @property
-    def knows_stopping(self) -> bool:
-        """True if the current node waits for a stopped attempt as long as heartbeats list it in ``stopping``."""
-        return bool(self.registered.get("knows_stopping"))
-
-    @property
-    def lent_max(self) -> int:
-        """The number of attempts that may lend their slots to other tasks while they wait."""
-        if self.knows_parents:
-            return LENT_MAX
-        return OLD_LENT_MAX if self.can_move else 0
-
     def place(self) -> Place:
         """Return the cluster, with the current node first."""
         place = self.http.place
@@ -114,7 +89,7 @@ class Link:
         if view.get("state") == "assigned":
             workers = [event.get("worker") for event in view.get("history") or () if event.get("event") == "assigned"]
             # The last assignment in the history names the worker that has the task.
-            return workers[-1:] == [self.registered.get("id", "")]
+            return workers[-1:] == [self._id]
         if view.get("state") != "pending" or view["kind"] not in self._description["kinds"]:
             return False
         reasons = self.read_task(task, "/explain").get("reasons", ())
@@ -205,7 +180,7 @@ class Link:
                 # Without this header, the node would give up before the timeout, by up to a quarter of it.
                 headers = {"X-Timeout-Ms": str(max(1, int(timeout * 1000)))}
                 # No retry, because it would repeat the same number of moves.
-                registered = self._register(body, node=node, timeout=timeout, headers=headers, once=True).json()
+                self.http.send("POST", "/v1/workers", body, node=node, timeout=timeout, headers=headers, once=True)
             except TenureError as error:
                 if isinstance(error, NotFound):
                     raise
@@ -217,7 +192,7 @@ class Link:
                     if node == self.node or refusals > len(self.http.place.nodes) // 2:
                         raise
                 continue
-            self.node, self.registered = node, registered
+            self.node = node
             self.is_settled.set()
             return sent_at
         return None
@@ -258,15 +233,6 @@ class Link:
             return not isinstance(error, Unavailable)
         return True
 
-    def _register(self, body: dict[str, Any], **options: Any) -> Reply:
-        """Send a registration. A node of release 0.7.0 or before gets it without the defaults of the task types."""
-        try:
-            return self.http.send("POST", "/v1/workers", body, **options)
-        except TenureError as error:
-            if not is_unknown_field(error) or "defaults" not in body:
-                raise
-        return self._register({name: value for name, value in body.items() if name != "defaults"}, **options)
-
 
 #: A cheap read: the page of workers after the highest possible id, which is always empty.
 EMPTY_PAGE = "/v1/workers?after=ffffffffffffffff"
@@ -274,7 +240,5 @@ EMPTY_PAGE = "/v1/workers?after=ffffffffffffffff"
 #: The pauses in seconds between the repetitions of a request that a proxy has refused.
 PROXY_PAUSES = (0.2, 0.4, 0.8)
 
-#: Number of slots that a node lets a worker lend. An attempt *lends* its slot to other tasks while it waits. The limit
-#: is lower for an older cluster, which may fill each lent slot with another waiting parent, and each needs a thread.
+#: Number of slots that a node lets a worker lend. An attempt *lends* its slot to other tasks while it waits.
 LENT_MAX = 16_384
-OLD_LENT_MAX = 4096

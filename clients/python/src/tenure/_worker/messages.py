@@ -73,7 +73,7 @@ class Start(NamedTuple):
     parent: str | None = None
     #: The scheduled time of the run, if a schedule has submitted it.
     planned_at: str | None = None
-    #: True if the task is known to run again if the worker gives this attempt back to the cluster.
+    #: True if the task runs again if the worker gives this attempt back to the cluster.
     may_repeat: bool = False
     resources: dict[str, int] | None = None
     gpu_ids: tuple[str, ...] = ()
@@ -272,7 +272,7 @@ class Suspension(NamedTuple):
     step: str
     #: The reason, if the task pauses.
     pause: str | None
-    #: Further fields for the report to the node. They are separate because a node of release 0.8.0 does not know them.
+    #: Further fields for the report to the node.
     details: dict[str, Any]
 
 

@@ -18,14 +18,13 @@ Three things can go wrong:
 The methods are in three groups, one for each thread:
 
 1. ``serve`` polls: ``_poll`` calls ``_send_poll``, which calls ``_start``, or ``_recover`` after an error. A function
-   runs once for each fencing token, even if a node of an older release sends the attempt again.
+   runs once for each fencing token, even if the node sends the attempt again.
 2. ``_await_stop`` begins the *drain* when the worker is asked to stop: the worker finishes its attempts, and takes no
    new ones. ``serve`` then ends in ``_leave``.
 3. ``_maintain_lease`` calls ``_send_heartbeats`` while there is a lease, and ``_survive_outage`` afterwards. Both may
    call ``_move``.
 
-All these threads share the state of the registration and of its pool, under the one lock ``_changed``. Each name that
-begins with ``knows_`` says whether the present node is recent enough to understand an optional part of a request.
+All these threads share the state of the registration and of its pool, under the one lock ``_changed``.
 
 An attempt that waits *lends* its slot, so that a poll can fill it with another task. A *parent* is an attempt that
 waits for other tasks. A fourth thread, ``Waits.watch``, looks after the attempts that wait.
@@ -40,12 +39,11 @@ from typing import Any
 
 from .._base.clock import now
 from .._base.poll_failures import PollFailures
-from .._compat import was_paused
 from .._forms.fields import decoded
 from .._http import Hangup, HungUp, Transport, is_transient
 from ..errors import NotFound, TenureError
 from .batches import SHORT, WANTED_MAX, Batches, is_short
-from .link import Link
+from .link import LENT_MAX, Link
 from .messages import Lease, Start
 from .parents import BLOCKADE, Blockade, Parents
 from .pool import GRACE, Pool, Run
@@ -184,25 +182,23 @@ class Registration:
         # No poll is sent during a move, or before the present node knows of the drain.
         if not self.link.is_settled.is_set() or (self._is_draining and self._drained_at != self.link.moves):
             return 0
-        # The pool counts the slot of every waiting attempt as free. But the node lets at most `lent_max` attempts lend
+        # The pool counts the slot of every waiting attempt as free. But the node lets at most `LENT_MAX` attempts lend
         # their slots, so subtract the excess.
-        return self._pool.room() - max(0, self._pool.waiting() - self.link.lent_max)
+        return self._pool.room() - max(0, self._pool.waiting() - LENT_MAX)
 
     def _next_poll(self) -> dict[str, Any] | None:
         """Return the body of the next poll, or ``None`` if no slot is free."""
         if (room := self._room()) <= 0:
             return None
-        body = {"max": room, "held": list(self._held)}
-        if self.link.registered.get("knows_prefetch"):
-            body["prefetch"] = True
-        lent = [run for run in self._pool.runs() if run.is_waiting][: self.link.lent_max]
+        body = {"max": room, "held": list(self._held), "prefetch": True}
+        lent = [run for run in self._pool.runs() if run.is_waiting][:LENT_MAX]
         if lent:
             body["waiting"] = [run.start.fence for run in lent]
         # The slot of a listed parent is lent only to tasks that parents may need. A suspended coroutine
         # (`is_suspended`) needs no slot, and there are few of them. So it is not listed as a parent, and its slot may
         # be lent to any task. During a drain it is listed, because a worker that stops gets tasks only for its parents.
         parents = [run.start.fence for run in lent if run.is_parent and (self._is_draining or not run.is_suspended)]
-        if parents and self.link.knows_parents:
+        if parents:
             body["parents"] = parents
         return body
 
@@ -263,7 +259,7 @@ class Registration:
         for given in repeated:
             self._notes.event(f"{given['attempt']}: the node has sent it again, but it does not run twice")
         if polled.get("is_leaving"):
-            # The node is shutting down. Pause while the heartbeat thread moves the worker, if it can move.
+            # The node is shutting down. Pause while the heartbeat thread moves the worker.
             return self.link.can_move and not self._has_ended.wait(0.2)
         return not repeated
 
@@ -302,10 +298,10 @@ class Registration:
             previous=given.get("previous"),
             headers=given.get("headers"),
             parent=given.get("parent"),
-            survives=given.get("survive_outage_ms", 0) / 1000 if self.link.can_move else 0.0,
+            survives=given.get("survive_outage_ms", 0) / 1000,
             timeout=given.get("timeout_ms", 0) / 1000,
             planned_at=given.get("planned_at"),
-            may_repeat=_may_repeat(given),
+            may_repeat=not given["at_most_once"],
             resources=given.get("resources"),
             gpu_ids=tuple(given.get("gpu_ids") or ()),
             env=given.get("env"),
@@ -315,7 +311,7 @@ class Registration:
             undoes=given.get("undoes"),
             step_key=given.get("step_key"),
             restarts=given.get("restarts", 0),
-            was_paused=was_paused(given),
+            was_paused=given.get("was_paused", False),
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)
@@ -372,7 +368,7 @@ class Registration:
             with self._changed:
                 why = "the worker stops, and the awaited task does not start"
                 self._pool.recall(stalled, why, min(GRACE, self._ttl / 2))
-            if self._announce_drain() and may_poll and self.link.knows_parents and parents.are_left:
+            if self._announce_drain() and may_poll and parents.are_left:
                 may_poll = self._poll()
             else:
                 with self._changed:
@@ -446,16 +442,16 @@ class Registration:
             # `moves_at_stop` is the value of `link.moves` when a node ordered the attempt to stop. So these are the
             # attempts that the present node, and not an earlier one, has ordered to stop.
             stopping = [fence for fence, run in runs.items() if run.moves_at_stop == self.link.moves]
-            if stopping and self.link.knows_stopping:
+            if stopping:
                 body["stopping"] = stopping
 
-            # Send the heartbeat. A worker that can move gives up early, to leave time for finding another node.
+            # Send the heartbeat. The worker gives up early, to leave time for finding another node.
             try:
                 left = max(0.01, self._stop_at - sent_at - wait)
-                timeout = min(left, self._ttl / 5) if self.link.can_move else left
+                timeout = min(left, self._ttl / 5)
                 orders = self.link.ask("heartbeat", body, wait=wait, timeout=timeout, once=True)
             except Exception as error:
-                if not is_transient(error) and not (isinstance(error, NotFound) and self.link.can_move):
+                if not is_transient(error) and not isinstance(error, NotFound):
                     return
                 if not self._move(self._stop_at):
                     return
@@ -538,9 +534,7 @@ class Registration:
         with self._changed:
             for run in runs:
                 run.moves_at_stop = self.link.moves
-            self._pool.stop(runs, min(GRACE, self._ttl / 2), may_wait=self.link.knows_stopping)
-        # An older node responds immediately as long as a heartbeat names such an attempt, so avoid a busy loop.
-        self._has_ended.wait(min(0.1, self._ttl / 20))
+            self._pool.stop(runs, min(GRACE, self._ttl / 2), may_wait=True)
 
     def _move(self, until: float, is_after_lease: bool = False) -> bool:
         """Search for a node up to ``until``, and move there. Returns false if the registration has ended.
@@ -593,12 +587,6 @@ def _description_for_move(run: Run) -> dict[str, Any]:
     """Return the description of an attempt for the next node."""
     gpus = {"gpu_ids": run.start.gpu_ids} if run.start.gpu_ids else {}
     return {"fence": run.start.fence, "ran_ms": 0 if run.has_outcome else int((now() - run.since) * 1000), **gpus}
-
-
-def _may_repeat(given: dict[str, Any]) -> bool:
-    """Return true if a task is not at-most-once. An older node shows that only once the task was handed back."""
-    # The end `not-held` means that the previous attempt was handed back.
-    return not given.get("at_most_once", (given.get("previous") or {}).get("end") != "not-held")
 
 
 #: Time in seconds for which a poll waits for the responses to reports. After 0.25 s, a node passes an attempt on.

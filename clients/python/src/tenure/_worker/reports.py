@@ -14,8 +14,7 @@ through ``_report``, which first sends the rest of the attempt's log and then ca
 A *registration* is the worker's membership at a node, which lasts as long as its lease of ``ttl`` seconds is renewed.
 The ``Link`` makes the requests to that node. A worker *moves* when it resumes its registration at another node (see
 :mod:`.link`). An attempt *survives* if it has the option ``survive_outage``: it may then continue for
-``start.survives`` seconds after the end of the lease. Only newer clusters let workers move
-(``link.can_move``). That flag also stands for other features of these clusters, such as batches of results.
+``start.survives`` seconds after the end of the lease.
 
 These flags of a ``Run`` change what is reported:
 
@@ -39,7 +38,6 @@ from typing import Any
 from .._base.clock import now
 from .._base.text import sendable
 from .._calls.results import way_out
-from .._compat import is_unknown_field
 from .._forms.fields import encoded
 from .._http import is_transient
 from ..errors import Lost, NotFound, TenureError, Unavailable
@@ -147,9 +145,7 @@ class Reports:
 
         if isinstance(outcome, Failed):
             self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
-            self._in_background(
-                self._report, run, "fail", {**_failure(run, outcome), **self._retry_delay_field(run, outcome)}
-            )
+            self._in_background(self._report, run, "fail", _failure(run, outcome))
             self._notes.event(f"{name}: {'stopped' if run.is_stopped else 'failed'}: {outcome.message}")
             for line in outcome.trace.splitlines():
                 self._notes.event(f"  {line}")
@@ -161,7 +157,7 @@ class Reports:
         # The function has returned a result. An evictable result is not batched, because only `_report` acknowledges.
         run.has_steps, run.is_evictable = outcome.has_steps, outcome.is_evictable
         fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
-        if fits_batch and self._link.can_move and not run.is_stopped and not run.is_evictable:
+        if fits_batch and not run.is_stopped and not run.is_evictable:
             self._results.add(run, outcome)
         else:
             self._in_background(self._report, run, "complete", _result(run, outcome))
@@ -188,15 +184,6 @@ class Reports:
 
     def _note_done(self, runs: list[Run]) -> None:
         self._notes.routine([f"{run.start.attempt} {run.start.kind}: done after {run.duration:.3f} s" for run in runs])
-
-    def _retry_delay_field(self, run: Run, failed: Failed) -> dict[str, int]:
-        """Return the field for the retry delay that a function has asked for."""
-        if failed.delay_ms is None:
-            return {}
-        if not self._link.registered.get("knows_retries"):
-            self._notes.event(f"{run.start.attempt}: uses its backoff; a custom retry delay needs a newer cluster")
-            return {}
-        return {"retry_after_ms": failed.delay_ms}
 
     def _in_background(self, function: Callable[..., None], *args: Any) -> bool:
         """Call a function in another thread. Returns false if that is not possible any more."""
@@ -318,7 +305,7 @@ class Reports:
         """Send a report. If it does not get through, send a substitute, so that the attempt still ends.
 
         The substitute is a suspension, a hand-back or a short failure, whichever applies first. After the last two, the
-        error is raised again for the caller to log, unless the report was itself a hand-back.
+        error is raised again for the caller to log.
         """
         try:
             # With `moves`, this raises `Moved` if the worker has moved since a node ordered the attempt to stop.
@@ -337,8 +324,7 @@ class Reports:
                 return
 
             # Hand back an attempt whose suspension has not got through, or whose result has reached no node.
-            # A node of release 0.3.0 refuses `release`. Only a cluster that lets workers move is known to accept it.
-            is_undelivered = verb == "complete" and isinstance(error, Unavailable) and self._link.can_move
+            is_undelivered = verb == "complete" and isinstance(error, Unavailable)
             if verb == "suspend" or is_undelivered:
                 # The attempt is handed back and not failed, because a failure could undo the steps, and would claim
                 # that an at-most-once task had no success. After a wait, the next attempt suspends again.
@@ -358,25 +344,18 @@ class Reports:
                 message, retry = report["message"], report.get("retry", True)
             failure = Failed(run.start.fence, sendable(message[:SHORT_MESSAGE_MAX]), retry)
             self._link.send_until_delivered("fail", _failure(run, failure), timeout=2 * self._link.ttl)
-            # A node of release 0.3.0 refuses every `release`, so that refusal is expected.
-            if verb != "release":
-                raise
+            raise
 
 
 def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureError) -> dict[str, Any] | None:
-    """Return the suspension that replaces a refused report, if there is one. Nodes of release 0.8.0 accept it."""
-    basic: dict[str, Any] = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
-    if is_transient(error):
+    """Return the suspension that replaces a refused report, if there is one."""
+    if is_transient(error) or not ("restart" in report or (verb == "complete" and run.has_steps)):
         return None
-    if "restart" in report and is_unknown_field(error):
-        return {**basic, "pause": "`restart` needs cluster version 9; upgrade the nodes"}
     # The task pauses instead of failing, because a failure could undo its steps.
-    if "restart" in report or (verb == "complete" and run.has_steps):
-        why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
-        # A pause waits for no step, so its `name` is empty. `way_out` tells the user how to continue.
-        return {**basic, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"}
-    # An older node refuses the newer fields of a suspension, so it gets only the basic ones.
-    return basic if verb == "suspend" and basic != report and is_unknown_field(error) else None
+    why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
+    # A pause waits for no step, so its `name` is empty. `way_out` tells the user how to continue.
+    pause = f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"
+    return {"attempt": run.start.attempt, "fence": run.start.fence, "name": "", "pause": pause}
 
 
 def _result(run: Run, done: Done) -> dict[str, Any]:
@@ -386,7 +365,8 @@ def _result(run: Run, done: Done) -> dict[str, Any]:
 
 def _failure(run: Run, failed: Failed) -> dict[str, Any]:
     why = {"message": failed.message, "retry": failed.retry, "output": failed.trace}
-    return {"attempt": run.start.attempt, "fence": failed.fence, **why}
+    delay = {} if failed.delay_ms is None else {"retry_after_ms": failed.delay_ms}
+    return {"attempt": run.start.attempt, "fence": failed.fence, **why, **delay}
 
 
 #: Maximum number of concurrent single requests.

@@ -145,10 +145,6 @@ class Supervisor:
             self._registration, http = registration, registration.link.http
             self._notes.event(f"runs {', '.join(ready.kinds)} for the node at {registration.link.node}")
             self.is_registered.set()
-            # `defaults` has the options from the tasks' decorators. An old node ignores them, and lacks this field in
-            # its response.
-            if ready.defaults and not registration.link.registered.get("knows_retries"):
-                self._notes.event("upgrade that node: tasks submitted by name lack the options of their decorators")
             registration.serve(self._is_stopping)
             self._await_resources(pool)
 

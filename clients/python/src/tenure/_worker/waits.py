@@ -80,7 +80,7 @@ class Waits:
             if is_transient(error):
                 state.stored = UNKNOWN
                 return False
-            state.refused = report  # The node or the cluster is too old, or the attempt has ended.
+            state.refused = report  # The attempt has ended, or the node does not know it.
         return True
 
 

@@ -31,7 +31,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from .deployments import began_since
-from .records import Record, Records, Store, has_ended
+from .records import Records, Store, has_ended
 
 if TYPE_CHECKING:
     from .operations import Operations
@@ -68,20 +68,8 @@ class AbandonedWaits:
     def note_cancelled(self, name: str) -> None:
         """Record the wait with this name as cancelled, if it has begun and the cluster can take it back."""
         record = self._records.get(name)
-        if record and (record.get("can_withdraw") or self._can_imitate_withdrawal(record)):
+        if record and record.get("can_withdraw"):
             self._cancelled.append(name)
-
-    def _can_imitate_withdrawal(self, record: Record) -> bool:
-        """Return true if the store can take back this wait without the cluster's help, as version 10 requires.
-
-        The request to withdraw a wait, and the field ``can_withdraw``, exist only since cluster version 11. Version 10
-        can replace the list of signals and steps that end a wait, which is the record's field ``of``. So the store
-        replaces that list with a signal that is never sent. If the wait has already taken a signal, the store sends
-        that signal again. Older clusters allow neither method.
-        """
-        lists_its_sources = bool(record.get("of"))
-        # Clusters number the steps in the order of their ends since version 10, so such a number proves that version.
-        return lists_its_sources and self._records.has_end_numbers
 
     def withdraw(self) -> None:
         """Withdraw all abandoned waits. This blocks, and each attempt can repeat it."""
@@ -134,8 +122,7 @@ class AbandonedWaits:
                 return
             response = self._store.withdraw(record, is_cancelled=is_cancelled)
             # The field `is_reached` is not about this attempt. The cluster sets it when any attempt begins the wait,
-            # and clears it on a withdrawal. It stays set if the wait keeps a signal that code has received, or if the
-            # withdrawal was only imitated.
+            # and clears it on a withdrawal. It stays set if the wait keeps a signal that code has received.
             cluster_kept_wait = response["is_reached"]
             if cluster_kept_wait:
                 self._records.note(response)  # Put the record back.

@@ -16,7 +16,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._base.clock import now
 from .records import Record
 
 
@@ -68,15 +67,6 @@ class StepCache:
         #: The snapshot of each task with its size, the least recently stored one first.
         self._tasks: dict[str, tuple[Snapshot, int]] = {}
         self._size = 0
-        self._refused_until = 0.0
-
-    @property
-    def is_refused(self) -> bool:
-        """True for a while after a node of an earlier release has refused a cursor. Reads then send none."""
-        return now() < self._refused_until
-
-    def note_refusal(self) -> None:
-        self._refused_until = now() + REFUSAL_PAUSE
 
     def get(self, task: str) -> Snapshot:
         snapshot, _ = self._tasks.get(task) or (Snapshot(), 0)
@@ -132,6 +122,3 @@ SIZE_MAX = 64 * 1024 * 1024
 #: The estimated memory in bytes of one JSON value apart from its characters, and of one task's entry.
 ITEM_OVERHEAD = 100
 TASK_OVERHEAD = 1000
-
-#: The time in seconds for which reads have no cursor after a node of an earlier release has refused one.
-REFUSAL_PAUSE = 60.0

@@ -13,8 +13,6 @@ cluster refuses the step itself.
 The *sources* of a wait are the signals and steps that can end it. A wait is *withdrawn* when the function has stopped
 awaiting it. A ``Snapshot`` holds the ended steps that this process has already read, and its *cursor* lets a node
 leave them out of the next response.
-
-Much of this file handles clusters of earlier releases, which lack some requests and fields.
 """
 
 from __future__ import annotations
@@ -28,7 +26,6 @@ from typing import Any
 
 from .._attempt.state import state_of
 from .._base.backoff import next_pause
-from .._compat import is_out_of_steps, is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._forms.fields import decoded
 from .._forms.header import HEADER, own_headers
 from .._http import Transport, escape, is_transient, with_query
@@ -37,7 +34,6 @@ from ..attempts import Attempt
 from ..batch.jobs import PAGE
 from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, Mistake, Stopped, TenureError, Unavailable
-from ..steps._mistakes import warn
 from ..steps.errors import Suspended
 from ..tasks import Call
 from .cache import Snapshot, StepCache
@@ -56,14 +52,12 @@ class ClusterStore(TaskRequests):
         #: The ended steps of the last read. They stay here if the cache evicts them during the attempt.
         self._snapshot = cache.get(attempt.task)
         self._path = f"/v1/tasks/{attempt.task}/steps"
-        #: False after a node has refused to list the inputs of children.
-        self._lists_inputs = True
 
     def read(self) -> Iterator[Record]:
         """Return all steps. If the node confirms the cached ones (``cache.py``), it sends only the others."""
         known = self._snapshot
         try:
-            first, *others = self._step_pages(None if self._cache.is_refused else known.cursor)
+            first, *others = self._step_pages(known.cursor)
         except TenureError as error:
             raise _pause_or_stop("", "the steps cannot be read", error) from None
         listed = {record["name"]: record for page in (first, *others) for record in page["steps"]}
@@ -74,21 +68,13 @@ class ClusterStore(TaskRequests):
         yield from (step.record for name, step in base.ended.items() if name not in listed)
         yield from listed.values()
 
-    def _step_pages(self, since: str | None) -> list[Any]:
-        """Read all pages of the steps. ``since`` is the cursor of the cache, which an older node refuses."""
+    def _step_pages(self, since: str) -> list[Any]:
+        """Read all pages of the steps. ``since`` is the cursor of the cache."""
         pages, after = [], ""
-        try:
-            while after is not None:
-                page = self._send_until_answered(
-                    "GET", with_query(self._path, {"after": after or None, "since": since}), None
-                )
-                pages.append(page)
-                after = page.get("next")
-        except TenureError as error:
-            if since is None or not is_unknown_parameter(error):
-                raise
-            self._cache.note_refusal()
-            return self._step_pages(None)
+        while after is not None:
+            path = with_query(self._path, {"after": after or None, "since": since})
+            pages.append(self._send_until_answered("GET", path, None))
+            after = pages[-1].get("next")
         return pages
 
     def announce(self, name: str) -> None:
@@ -96,11 +82,11 @@ class ClusterStore(TaskRequests):
         # uses `blame`, which also records the step.
         body = {"fence": self._attempt.fence, "name": name}
         try:
-            self._send_until_answered("POST", f"{self._path}/blame", body, is_optional=True)
+            self._send_until_answered("POST", f"{self._path}/blame", body)
         except (Lost, Stopped):
             raise Stopped from None
         except TenureError:
-            pass  # The cluster is too old for this. Any other obstacle is reported when the outcome is stored.
+            pass  # The obstacle is reported when the outcome is stored.
 
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
         return self._change_step(name, "run", "undo", {"task": describe_undo(undo)})
@@ -112,8 +98,7 @@ class ClusterStore(TaskRequests):
         return self._change_step(name, "run", "retry", {"tries": tries, "error": error, "pause_ms": pause_ms})
 
     def blame(self, name: str) -> None:
-        # This names the step that a replay runs again if the attempt fails now. An older cluster refuses the request,
-        # and its replays run all failed steps again.
+        # This names the step that a replay runs again if the attempt fails now.
         with suppress(TenureError):
             body = {"fence": self._attempt.fence, "name": name}
             self._connect().send("POST", f"{self._path}/blame", body, repeatable=True)
@@ -127,39 +112,14 @@ class ClusterStore(TaskRequests):
         try:
             self._send_until_answered("POST", f"{self._path}/win", body)
         except TenureError as error:
-            if isinstance(error, (Lost, Stopped)) or error.code == "quota":
-                raise _pause_or_stop("", f"the race that the step `{name}` has won cannot be stored", error) from None
-            return False  # A cluster before version 11 stores no races.
+            raise _pause_or_stop("", f"the race that the step `{name}` has won cannot be stored", error) from None
         return True
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
-        # With this id, the cluster can tell whether a worker of an earlier release has already queued the signal again.
+        # With this id, the cluster can tell whether an attempt before version 11 has queued the signal again.
         id = f"requeued-{key_hash(self._attempt.key_of(record['name']))}"
-        if not record.get("can_withdraw"):
-            return self._imitate_withdrawal(record, id)
         fields = {"is_cancelled": True, "requeued_as": id} if is_cancelled else {}
         return self._change_step(record["name"], "signal", "withdraw", fields)
-
-    def _imitate_withdrawal(self, record: Record, id: str) -> Record:
-        """Imitate a withdrawal in a cluster before version 11.
-
-        The cancelled wait is changed to wait for a signal that is never sent.
-        If it has already taken a signal, that is queued again.
-        """
-        name = record["name"]
-        if not has_ended(record) and [*record["of"]] != [NO_SOURCE]:
-            record = self.wait(name, "signal", {"of": [NO_SOURCE]})
-        # The source that has ended the wait may also be a timer or a child. Only a signal is queued again.
-        if record["state"] == "done" and not self._is_step(signal := record["winner"]):
-            self._requeue(signal, decoded(record, "output"), id)
-            text = f"the cancelled wait `{name}` has taken the signal `{signal}`, which goes to the end of the queue"
-            warn(self._attempt, f"{text}; to keep the order of signals, wait for all sources with one `first`")
-        return record
-
-    def _is_step(self, name: str) -> bool:
-        """Return true if the source of a wait with this name is a timer or a child, and not a signal."""
-        listed = self._get(with_query(self._path, {"name": name, "values": "false"}))["steps"]
-        return any(step["kind"] in ("sleep", "children") for step in listed)
 
     def add_children(
         self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
@@ -206,24 +166,10 @@ class ClusterStore(TaskRequests):
         path = f"/v1/jobs/{escape(children['job'])}/tasks"
         first = 1 if children["total"] else 0
         while first:
-            page = self._read_job_page(path, {"id": children["job_id"], "from": first, "limit": PAGE})
-            yield from map(self._with_input, page["tasks"])
+            query = {"id": children["job_id"], "from": first, "limit": PAGE, "inputs": True}
+            page = self._send_until_answered("GET", with_query(path, query), None)
+            yield from page["tasks"]
             first = page.get("next")
-
-    def _read_job_page(self, path: str, query: dict[str, Any]) -> Any:
-        try:
-            return self._send_until_answered("GET", with_query(path, {**query, "inputs": self._lists_inputs}), None)
-        except TenureError as error:
-            if not (self._lists_inputs and is_unknown_parameter(error)):
-                raise
-        self._lists_inputs = False
-        return self._read_job_page(path, query)
-
-    def _with_input(self, child: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Add the input and the headers, which a node of release 0.8.0 does not list."""
-        if "input" in child:
-            return child
-        return {**child, **self._send_until_answered("GET", f"/v1/tasks/{child['id']}/input", None)}
 
     def _get(self, path: str) -> Any:
         try:
@@ -232,19 +178,13 @@ class ClusterStore(TaskRequests):
             raise _pause_or_stop("", "the steps cannot be read", error) from None
 
     def _change_step(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
-        """Send a change of one step, and return its record. Drop optional fields if an older node refuses them."""
+        """Send a change of one step, and return its record."""
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
             outcome_of = name if verb == "store" else None
             path = f"{self._path}/{verb}"
             record: Record = self._send_until_answered("POST", path, body, outcome_of=outcome_of)["step"]
         except TenureError as error:
-            if not OPTIONAL_FIELDS.isdisjoint(fields) and (is_unknown_field(error) or needs_upgrade(error)):
-                required = {key: it for key, it in fields.items() if key not in OPTIONAL_FIELDS}
-                return self._change_step(name, kind, verb, required)
-            if _needs_version_9(fields) and (needs_upgrade(error) or is_unknown_field(error)):
-                why = f"the step `{name}` needs cluster version 9; the task resumes once all nodes are upgraded"
-                raise Suspended(blamed(name, kind), why) from None
             # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
                 for known in self._get(with_query(self._path, {"name": name, "values": "false"}))["steps"]:
@@ -253,50 +193,31 @@ class ClusterStore(TaskRequests):
         return record
 
     def _send_until_answered(
-        self,
-        method: str,
-        path: str,
-        body: dict[str, Any] | None,
-        *,
-        outcome_of: str | None = None,
-        is_optional: bool = False,
+        self, method: str, path: str, body: dict[str, Any] | None, *, outcome_of: str | None = None
     ) -> Any:
         """Send a request until a node responds, or until the attempt must stop.
 
-        Giving up could lose the outcome of code that has already run. So the request also waits for the upgrade of a
-        cluster that is too old for steps: that cluster cannot pause a task, and the task's retries would run out first.
-        If the request stores the outcome of the step ``outcome_of``, it also waits while the cluster is full, because a
-        pause would run the step's code again.
+        Giving up could lose the outcome of code that has already run. If the request stores the outcome of the step
+        ``outcome_of``, it also waits while the cluster is full, because a pause would run the step's code again.
         """
-        pause, internal_errors = 0.0, 0
-        # The reasons for waiting that have been logged. Each is logged once.
-        noted: set[str] = set()
+        pause, internal_errors, has_warned = 0.0, 0, False
         while True:
             try:
                 # `repeatable` allows another node to get the request even if the first may have applied it. `once`
                 # tries each node only once, so that this loop can check between the rounds if the attempt must stop.
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
-                note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
-                # If the cluster is too old, the request waits for an upgrade, with two exceptions that raise below.
-                # If it uses a feature of version 9, `_change_step` pauses the task instead. If it is optional or has
-                # one of the `NO_WAIT_FIELDS`, the caller continues without the feature.
-                is_required = not is_optional and NO_WAIT_FIELDS.isdisjoint(body or ())
-                if needs_upgrade(error) and not _needs_version_9(body or {}) and is_required:
-                    note = "the step waits for an upgrade"
-                elif outcome_of is not None and error.code == "quota":
-                    note = f"the step `{outcome_of}` waits for free space"
-                    shortest, longest = QUOTA_PAUSE_MIN, QUOTA_PAUSE_MAX
-                    internal_errors = 0
+                shortest, longest = PAUSE_MIN, PAUSE_MAX
+                if outcome_of is not None and error.code == "quota":
+                    if not has_warned:
+                        logging.getLogger("tenure").warning("the step `%s` waits for free space: %s", outcome_of, error)
+                    shortest, longest, internal_errors, has_warned = QUOTA_PAUSE_MIN, QUOTA_PAUSE_MAX, 0, True
                 else:
                     # An outage is waited out. Other transient errors are retried only a few times.
                     if not isinstance(error, Unavailable):
                         internal_errors += 1
                     if not is_transient(error) or internal_errors > INTERNAL_ERRORS_MAX:
                         raise
-                if note and note not in noted:
-                    noted.add(note)
-                    logging.getLogger("tenure").warning("%s: %s", note, error)
             pause = next_pause(pause, shortest, longest)
             if self._attempt.stopped.wait(pause) or state_of(self._attempt).has_ended:
                 raise Stopped
@@ -325,11 +246,6 @@ def _with_short_input(child: Mapping[str, Any]) -> Mapping[str, Any]:
     return {"input": child["summary"], **child}
 
 
-def _needs_version_9(fields: Mapping[str, Any]) -> bool:
-    """Return true if a request gives a wait its sources, or retries a step. Both came with cluster version 9."""
-    return "of" in fields or "tries" in fields
-
-
 def _error_for_failed_change(name: str, kind: str, error: TenureError) -> BaseException:
     """Return the error that ends an attempt whose change has failed. Only a refusal of the step itself is a mistake."""
     if isinstance(error, (Lost, Stopped)) or is_transient(error) or error.code in ("quota", "unauthorized", "config"):
@@ -337,7 +253,7 @@ def _error_for_failed_change(name: str, kind: str, error: TenureError) -> BaseEx
     if kind == "children" and isinstance(error, Conflict):
         return Suspended(name, f"the step `{name}` was refused: {error}")  # It has had other children before.
     mistake = Mistake(f"the step `{name}` was refused: {error}")
-    mistake.is_out_of_steps = is_out_of_steps(error)
+    mistake.is_out_of_steps = error._reason == "too-many-steps"
     return mistake
 
 
@@ -349,16 +265,6 @@ def _pause_or_stop(name: str, trouble: str, error: TenureError) -> BaseException
     """
     return Stopped() if isinstance(error, (Lost, Stopped)) else Suspended(name, f"{trouble}: {error}")
 
-
-#: The source of a cancelled wait in a cluster that cannot withdraw it.
-NO_SOURCE = "(cancelled)"
-
-#: The fields that a step can do without. They were added in releases 0.9.0 and 0.10.0, and older nodes refuse them.
-#: `is_patch` marks a step of `patched`, whose value only decides which version of the code the task runs.
-OPTIONAL_FIELDS = frozenset({"error_detail", "is_patch"})
-
-#: The fields of the requests that do not wait for an upgrade, because a task can continue without them.
-NO_WAIT_FIELDS = frozenset({"is_patch", "losers"})
 
 #: The first and the longest pause in seconds before a request is sent again.
 PAUSE_MIN = 0.02

@@ -92,7 +92,7 @@ class Deployments:
         unreached = [*map(self.skipped_by, stored_names), last_if_unreached]
         # If such a step is of the newest generation, no marker separates it from the new work yet.
         lacks_marker = any(it and self._generation(it) == len(self._records.markers) for it in unreached)
-        # A cluster before version 10 does not number the ends of steps, so there is no order to keep.
+        # Steps that ended before cluster version 10 have no end numbers, so there is no order to keep.
         return lacks_marker and self._records.has_end_numbers
 
     def record_code_change(self) -> None:

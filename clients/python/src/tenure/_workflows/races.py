@@ -88,7 +88,7 @@ class Races:
         self.unstored: dict[str, Reaction] = {}
         #: The winners of the stored races that this attempt has repeated or waived.
         self._repeated: set[str] = set()
-        #: True once the store has refused a race, for example because the cluster is too old.
+        #: True once the store has refused a race, as the store of a single step does.
         self._is_refused = False
         self._lock = threading.Lock()
 

@@ -271,7 +271,7 @@ class Records:
 
     @property
     def has_end_numbers(self) -> bool:
-        """True if the cluster has numbered the end of a step. Clusters before version 10 do not."""
+        """True if the cluster has numbered the end of a step. A step from before version 10 has no number."""
         return any(self.orders.copy().values())  # A copy, because another thread may add a step.
 
     def last_before(self, marker: Record | None) -> Record | None:

@@ -1,9 +1,10 @@
 """The requests of an attempt that do not concern its own steps.
 
-``ClusterStore`` sends the requests with which a workflow stores its steps, and inherits three others from
-``TaskRequests``. They spawn an independent task, put a signal back into the task's queue, and read the step that an
-undo task undoes. If the cluster refuses one of them, the task pauses instead of failing, because a failure would undo
-the steps that have succeeded.
+``ClusterStore`` sends the requests with which a workflow stores its steps, and inherits two others from
+``TaskRequests``. They spawn an independent task, and read the step that an undo task undoes.
+
+If the cluster refuses one of them, the task pauses instead of failing, because a failure would undo the steps that have
+succeeded.
 """
 
 from __future__ import annotations
@@ -11,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .._forms.fields import encoded
 from .._http import escape, with_query
 from .._submission.describe import describe
 from .._submission.hooks import tell_submitted
@@ -35,16 +35,11 @@ class TaskRequests:
         recorded = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")
         id: str = recorded["id"]
         # `fresh` is false if a task with this key existed already.
-        if not recorded.get("fresh", True):
+        if not recorded["fresh"]:
             warn(self._attempt, f"{id} was already spawned with the key `{key}`, and keeps its original input")
         # Call the application's `on_submitted` hooks.
         tell_submitted(new, id)
         return id
-
-    def _requeue(self, signal: str, value: bytes, id: str) -> None:
-        """Put a signal that a cancelled wait has taken at the end of this task's queue."""
-        path, body = f"/v1/tasks/{self._attempt.task}/signals/{escape(signal)}/queue", encoded(value, "value")
-        self._send("POST", path, {**body, "id": id}, f"the signal `{signal}` of a cancelled wait cannot be requeued")
 
     def undone_step(self, task: str, name: str) -> Record | None:
         """Return the step with this name of the task whose work is being undone, or ``None`` if it has none."""

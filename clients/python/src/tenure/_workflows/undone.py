@@ -16,16 +16,20 @@ def undone_value(attempt: Attempt, store: Store, default: Any) -> Any:
     assignment = state_of(attempt).assignment
     if assignment.undoes is None:
         if assignment.undoes_step:
-            # The default would say that the step has not finished, and the compensation might be left out.
-            raise Suspended("", "`undone_value` needs cluster version 10; the task resumes once all nodes are upgraded")
+            # The task is from before cluster version 10. The default would say that the step has not finished, and the
+            # compensation might be left out.
+            why = "`undone_value` cannot find the step, because an earlier release has submitted this undo task"
+            raise Suspended("", f"{why}; {_REMEDY}")
         return default
     task, name = assignment.undoes["task"], assignment.undoes["step"]
     record = store.undone_step(task, name)
     if record is None or record["state"] != "done":
         return default
-    remedy = "end this task with `tenure task resume TASK --result VALUE`"
-    with reading("", f"the value of the step `{name}` of {task}", remedy):
+    with reading("", f"the value of the step `{name}` of {task}", _REMEDY):
         if record["kind"] != "children":
             return value_of(decoded(record, "output"))
         children = [*store.children(record)] if record["children"]["total"] == 1 else []
         return result_of(children[0]) if children and children[0]["state"] == "done" else default
+
+
+_REMEDY = "end this task with `tenure task resume TASK --result VALUE`"

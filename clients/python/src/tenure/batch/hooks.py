@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypedDict, Union
 
-from .._submission.describe import describe_hook as describe_hook
 from .._submission.foreign import ForeignTask, adapt
 from .._submission.on_failure import Hook as Hook
 from ..tasks import TaskFunction, flattened, task_of
@@ -20,7 +19,7 @@ OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 
 
 class _FailedTask(TypedDict, total=False):
-    """The keys that nodes send since release 0.9.0.
+    """The keys about the failed task. A hook that was submitted before release 0.9.0 lacks them.
 
     ``kind`` and the keys after it are ``None`` if the cluster has no record of the failed task.
     """

@@ -15,7 +15,7 @@ Invariants:
 
 * A guard is valid when it is returned. Until then, a session that was opened for the claim is replaced if it is lost.
 * A claim that does not become a guard is withdrawn. If its id is unknown, it is repeated under its idempotency
-  key to find the id. Only where that is impossible, as in an old cluster, the caller's session is ended.
+  key to find the id. If the cluster may have forgotten that key, the caller's session is ended.
 * During an outage, only the first claim and its session get the client's full timeout. Other requests end soon after
   the deadline of the wait, and the claim is withdrawn in the background.
 * A wait at a barrier makes only one claim. A barrier opens after a number of claims, so a second claim could count the

@@ -12,15 +12,13 @@ Invariants:
 
 * A new session is opened only when the cluster has reported the end of the previous one. A member is therefore listed
   twice only after a restore, which keeps the old session under another id until it expires.
-* Each request for a session names its cluster, because a rebuilt cluster may have given the id to another client. For
-  the nodes of older releases, which ignore that name, the session is also recognized by its label.
+* Each request for a session names its cluster, because a rebuilt cluster may have given the id to another client.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-import secrets
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
@@ -157,7 +155,6 @@ class _Member:
         self.ttl = self._ttl_ms / 1000
         self.leave_timeout = min(max(self.ttl, LEAVE_TIMEOUT_MIN), LEAVE_TIMEOUT_MAX)
         self._group, self._http, self._value = group, group.http, value
-        self._label = f"member {secrets.token_hex(8)}"
         self.session: str | None = None
         #: The header that names the cluster of the session.
         self._cluster: dict[str, str] = {}
@@ -170,7 +167,7 @@ class _Member:
             self.leave()
         if claims != 1:
             if not self.session:
-                settings = {"ttl_ms": self._ttl_ms, "label": self._label}
+                settings = {"ttl_ms": self._ttl_ms, "label": "member"}
                 opened = self._http.send("POST", "/v1/sessions", settings, repeatable=True)
                 self.session, self._cluster = opened.json()["session"], cluster_header(opened.headers.get(CLUSTER_ID))
             claim = {**self._value, "session": self.session}
@@ -194,9 +191,7 @@ class _Member:
         try:
             path = f"/v1/sessions/{self.session}"
             view = self._http.send("PUT", path, headers=self._cluster, repeatable=True, timeout=self.ttl / 3).json()
-            # The label shows that the session is still ours. A node may put the prefix of a team before it.
-            if view["label"].endswith(self._label):
-                return int(view["claims"])
+            return int(view["claims"])
         except TenureError as error:
             # In a rebuilt cluster, the id may belong to another team.
             if error.code not in ("no-session", "forbidden"):

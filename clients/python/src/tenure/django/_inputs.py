@@ -196,7 +196,7 @@ def bare_input(call: Call[Any]) -> Input:
     args, kwargs, claims = sent_arguments(task, call.args, call.kwargs)
     # `MARK` is white space after the JSON, which shows the worker that this package has written the input. The claims
     # may travel in the header that lists the names of the arguments. They take the position `free_place` in that list,
-    # which must be after the last argument, so that an older worker does not take them for an argument's name.
+    # which is after the last argument.
     return Input(_as_call(args, kwargs), ending=MARK, claims=claims, names={}, free_place=max(len(args), 1))
 
 

@@ -167,8 +167,7 @@ class StepMethods(StepRunner):
     def undone_value(self, default: Any = None) -> Any:
         """In the undo task of a step, return the value of that step, or the result of its only child task.
 
-        Returns ``default`` if the step did not finish with a value, or if this task does not undo a step. The task
-        pauses if the cluster is older than version 10.
+        Returns ``default`` if the step did not finish with a value, or if this task does not undo a step.
         """
         return blocking(self._workflow().undone_value(default))
 

@@ -39,7 +39,6 @@ import threading
 from collections.abc import Callable
 
 from ..._base.clock import now
-from ..._compat import CRASH
 from ...errors import TenureError
 from ..children import EXIT_TIME, Child
 from ..messages import (
@@ -72,7 +71,7 @@ from .processes import LAUNCH_PAUSE, SLOW_START, SPARE_TIME, Plan, Processes, St
 from .rounds import Rounds
 from .runs import Run
 from .stops import Stops
-from .suspects import Suspects
+from .suspects import CRASH, Suspects
 
 
 class Pool:
