@@ -1,9 +1,8 @@
-"""Callers and workers of earlier releases, together with this release."""
+"""Callers, workers and stored work of the previous release, together with this release."""
 
 from __future__ import annotations
 
 import os
-import pkgutil
 import subprocess
 
 from real_cluster import TESTS, RealCluster
@@ -51,32 +50,52 @@ if __name__ == "__main__":
 """
 
 
-NAMES = """
-import importlib, inspect, pkgutil, tenure
+DEFAULTS = """
+import tenure
 
-for found in pkgutil.iter_modules(tenure.__path__, "tenure."):
-    if not found.ispkg and "._" not in found.name:
-        for name, value in vars(importlib.import_module(found.name)).items():
-            if getattr(value, "__module__", None) == found.name:
-                paths = [name, *(f"{name}.{member}" for member in dir(value) if inspect.isclass(value))]
-                print(*(f"{found.name}.{path}" for path in paths if "._" not in f".{path}"))
-print(*(f"tenure.{name}" for name in tenure.__all__))
+@tenure.task
+def connect(host, password="hunter2", port=1):
+    return [host, port]
+
+@tenure.task
+def greet(name="ann", word="hi"):
+    return name
+
+@tenure.task
+def export(table, form="csv", *, shop):
+    return shop
+
+def calls():
+    yield from (connect.with_args(host) for host in ("ä", None, [1, 2]))
+    yield connect.with_args("db", port=2)
+    yield greet.with_args()
+    yield greet.with_args({"word": 1})
+    yield export.with_args(shop="north", table="orders")
+
+RESULTS = [["ä", 1], [None, 1], [[1, 2], 1], ["db", 2], "ann", {"word": 1}, "north"]
+
+@tenure.task
+def parent():
+    results = tenure.current().map("children", calls())
+    tenure.current().signal("go")
+    return results
+
+client = tenure.Client()
 """
 
 
 class Release(RealCluster):
-    release, commit, program = "0.3.0", "7727d68", JOBS
-
     def setUp(self) -> None:
         super().setUp()
         archive = subprocess.run(
-            ["git", "archive", f"{self.commit}:clients/python/src"], cwd=TESTS.parents[2], capture_output=True
+            ["git", "archive", "eb54a07:clients/python/src"], cwd=TESTS.parents[2], capture_output=True
         )
         if archive.returncode != 0:
-            self.skipTest(f"this clone lacks the commit of release {self.release}")
+            self.skipTest("this clone lacks the commit of release 0.11.0")
         (self.folder / "old").mkdir()
         subprocess.run(["tar", "-x"], input=archive.stdout, cwd=self.folder / "old", check=True)
-        (self.folder / "calls.py").write_text(self.program)
+        (self.folder / "calls.py").write_text(JOBS + DECORATED)
+        (self.folder / "defaults.py").write_text(DEFAULTS)
         self.old = {**os.environ, "PYTHONPATH": str(self.folder / "old")}
 
     def test_an_old_worker_serves_a_new_caller(self) -> None:
@@ -87,11 +106,39 @@ class Release(RealCluster):
         self.python("-m", "tenure", "worker", "calls", "--processes", "2")
         assert self.python("calls.py", env=self.old).wait(60) == 0, self.said()
 
+    def check(self, code: str, **options: object) -> None:
+        assert self.python("-c", f"from defaults import *; {code}", **options).wait(120) == 0, self.said()
 
-class LastRelease(Release):
-    release, commit, program = "0.7.0", "73080524", JOBS + DECORATED
+    def stored_inputs(self, job: str) -> list[str]:
+        return [it["input"] for it in self.client._http.send("GET", f"/v1/jobs/{job}/tasks?inputs").json()["tasks"]]
 
-    def test_the_public_modules_keep_the_names_that_they_defined(self) -> None:
-        assert self.python("-c", NAMES, env=self.old).wait(60) == 0, self.said()
-        for name in self.said().split():
-            pkgutil.resolve_name(name)
+    def test_an_old_worker_supplies_the_defaults_that_are_not_stored(self) -> None:
+        self.python("-m", "tenure", "worker", "defaults", env=self.old)
+        self.check("assert [client.submit(call).result(60) for call in calls()] == RESULTS")
+        self.check("job = client.job('new'); job.add(calls(), close=True); assert [*job.results(60)] == RESULTS")
+        assert "hunter2" not in str(self.stored_inputs("new"))
+
+    def test_an_old_job_is_resumed_and_its_new_tasks_have_no_defaults(self) -> None:
+        self.check("client.job('begun').add(calls())", env=self.old)
+        self.python("-m", "tenure", "worker", "defaults")
+        for _ in range(2):
+            self.check("client.job('begun').add([*calls(), connect.with_args('new')], close=True)")
+        self.check("assert [*client.job('begun').results(60)] == [*RESULTS, ['new', 1]]")
+        first, *_, last = self.stored_inputs("begun")
+        assert "hunter2" in first and last == '"new"'
+
+    def test_an_old_job_refuses_other_arguments(self) -> None:
+        self.check("client.job('begun').add(connect, [1])", env=self.old)
+        for arguments in ("2", "True", "1, 'hunter2'"):
+            add = f"client.job('begun').add, [connect.with_args({arguments})]"
+            self.check(f"import unittest; unittest.TestCase().assertRaises(tenure.Conflict, {add})")
+
+    def test_a_new_worker_finds_the_children_of_an_old_one(self) -> None:
+        old_worker = self.python("-m", "tenure", "worker", "defaults", env=self.old)
+        task = self.client.submit("parent")
+        self.until(lambda: "go" in [step.name for step in task.steps()])
+        old_worker.terminate()
+        old_worker.wait(60)
+        self.python("-m", "tenure", "worker", "defaults")
+        task.signal("go")
+        self.check(f"assert client.result('{task.id}', 60) == RESULTS")

@@ -5,13 +5,13 @@ As in Rust, the input of ``f()`` is ``null``, the input of ``f(1)`` is ``1``, an
 ``{"$tenure": "call", "args": […], "kwargs": {…}}``.
 
 So ``f([1, 2])`` has the same JSON as ``f(1, 2)``, and ``f(None)`` the same as ``f()``. The caller tells them apart with
-*marks*, which are white space after the JSON, so that other readers ignore them. It appends ``MARK``, and then one
-character for each value: ``GIVEN`` if it has passed the value, or ``DEFAULT`` for a parameter's default::
+*marks*, which are white space after the JSON, so that other readers ignore them. It appends ``MARK``, and then
+``GIVEN`` once for each value::
 
     f(1, 2)      "[1, 2]" + MARK + GIVEN + GIVEN
     f([1, 2])    "[1, 2]" + MARK + GIVEN
 
-Default values are sent only because a worker of release 0.3.0 needs a value for each parameter.
+A parameter that the caller leaves out is not sent, because its default may be a secret. The worker uses its own.
 
 Two more things can travel with the JSON, usually in a header of the task:
 
@@ -49,7 +49,7 @@ from .header import Header, Names
 from .hints import scope_of
 from .instances import annotated_classes, layout_of, positional_fields_in
 from .losses import PLAIN
-from .marks import DEFAULT, GIVEN, MARK, Input, Origin, without_marks
+from .marks import GIVEN, MARK, Input, Origin, marks_of, without_marks
 from .positions import AnnotatedValue, check_held_classes, check_positions, claim_held_classes, claim_positions
 from .remarks import Remarks, log, warn
 from .shapes import ANY, NONE, Reader
@@ -117,7 +117,7 @@ class Parameters:
 
         # So far, the text has marks only if it is ambiguous without them. Any other text gets its marks in `ending`,
         # which is appended later, unless the bytes of the input identify the task and must stay as they are.
-        if text[-1] in (GIVEN, DEFAULT):
+        if text[-1] == GIVEN:
             ending = ""  # The text has its marks.
         elif text.startswith(_CALL):
             ending = MARK
@@ -160,26 +160,12 @@ class Parameters:
         yield from positional_fields_in([args, kwargs])
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        """Return the JSON of a call. Named arguments become positional, and defaults are added, where that is safe."""
+        """Return the JSON of a call. Named arguments become positional where that is safe."""
         bound = self._bind(args, kwargs, self._decorator_signature)
         # Only a decorator can tell a named argument from a positional one.
         if bound is None or (kwargs and self._decorator_signature is not None):
             return encode(args, kwargs)
-
-        # Add the defaults of the omitted positional parameters, if they are plain JSON and no argument needs a name.
-        given = set(bound.arguments)
-        defaults = {one.name: one.default for one in self._positional if one.name not in given}
-        if not defaults or not _is_plain_json(defaults):
-            return encode(bound.args, bound.kwargs)
-        bound.arguments.update(defaults)
-        if bound.kwargs:  # A keyword-only argument or `**kwargs` needs the longer form, which has no defaults.
-            return encode(args, kwargs)
-        # The receiver uses its own defaults, so the objects in ours must stay out of the claims. A separate
-        # `with_objects` collects them, and that collection is discarded.
-        values = with_objects(partial(to_json, defaults))[0]
-        values.update(to_json({name: it for name, it in bound.arguments.items() if name in given}))
-        marks = "".join([GIVEN if one.name in given else DEFAULT for one in self._positional])
-        return _json_with_marks([values[one.name] for one in self._positional], marks)
+        return encode(bound.args, bound.kwargs)
 
     def _names(self, kwargs: Mapping[str, Any]) -> Names:
         """Return the names of the named arguments that :meth:`_encode` may send by position, by their positions."""
@@ -221,6 +207,14 @@ class Parameters:
         if origin.is_foreign:
             self.refuse_objects(args, kwargs)
         return self.received(args, kwargs, claims)
+
+    def passed(self, payload: bytes) -> dict[str, Any]:
+        """Return the JSON of the arguments that the caller of an input has passed, by the names of their parameters.
+
+        Raises :class:`ValueError` or :class:`TypeError` if the input does not fit.
+        """
+        args, kwargs = self._arguments(json.loads(payload), payload, Origin(marks_of(payload), names={}, claims=None))
+        return self._signature.bind_partial(*args, **kwargs).arguments
 
     def check_positions(self, claims: Claims) -> None:
         """Raise :class:`ValueError` if an enum or a named tuple of the caller would change its meaning here."""
@@ -412,7 +406,7 @@ class Parameters:
         if (marks := origin.marks) == GIVEN:
             return {0: value}
         if marks is not None:
-            # As in `_json_with_marks`: one value stands alone, no value is `null`, and several values form a list.
+            # As in `_joined`: one value stands alone, no value is `null`, and several values form a list.
             values = [value] if len(marks) == 1 else [] if value is None else value
             if isinstance(values, list) and len(values) == len(marks):
                 return {index: values[index] for index, mark in enumerate(marks) if mark == GIVEN}
@@ -496,7 +490,9 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
 def _joined(values: list[Any]) -> str:
     """Return the input for the JSON of positional arguments."""
     is_unambiguous = len(values) == 1 and values[0] is not None and not isinstance(values[0], list)
-    return json_text(values[0]) if is_unambiguous else _json_with_marks(values, GIVEN * len(values))
+    if is_unambiguous:
+        return json_text(values[0])
+    return json_text(values[0] if len(values) == 1 else values or None) + MARK + GIVEN * len(values)
 
 
 def is_from_code(payload: bytes, header: Header | None) -> bool:
@@ -515,10 +511,6 @@ def _ambiguous_class_names(annotated: frozenset[type], sent: frozenset[type]) ->
 def _is_hook_input(value: Any) -> bool:
     """Return true for the object that the cluster gives to a failure hook."""
     return isinstance(value, dict) and value.keys() >= {"text", "error", "is_lost", "failed", "total"}
-
-
-def _json_with_marks(values: list[Any], marks: str) -> str:
-    return json_text(values[0] if len(values) == 1 else values or None) + MARK + marks
 
 
 def _accepts_keyword(signature: inspect.Signature, name: str) -> bool:
@@ -542,11 +534,3 @@ def _signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> 
             function, follow_wrapped=follow_wrapped, annotation_format=annotationlib.Format.FORWARDREF
         )
     return inspect.signature(function, follow_wrapped=follow_wrapped)
-
-
-def _is_plain_json(value: Any) -> bool:
-    try:
-        json.dumps(value)
-    except (TypeError, ValueError):
-        return False
-    return True

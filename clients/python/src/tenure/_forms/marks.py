@@ -4,12 +4,14 @@ The calls ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. The JSON
 other languages read it, too. But they ignore white space, so the caller adds two facts in it.
 ``Input.sent`` writes them for the caller, and ``Origin.of`` reads them for the receiver.
 
-**After the JSON: the number of arguments.** The caller appends ``MARK`` (two spaces), and then one character for each
-value: ``GIVEN`` (a space) if it has passed the value, or ``DEFAULT`` (a tab) for a parameter's default. This also
-distinguishes ``f(None)`` from ``f()``::
+**After the JSON: the number of arguments.** The caller appends ``MARK`` (two spaces), and then ``GIVEN`` (a space)
+for each value. This also distinguishes ``f(None)`` from ``f()``::
 
     f(1, 2)      "[1, 2]" + MARK + GIVEN + GIVEN
     f([1, 2])    "[1, 2]" + MARK + GIVEN
+
+Inputs of release 0.11.0 and before also hold the defaults of the parameters that the caller has left out. These values
+have a tab in place of ``GIVEN``, and are ignored.
 
 **Before the JSON: one space, if all arguments match the caller's annotations.** Suppose that the worker then finds a
 string for ``width: int``. It knows that it runs another version of the code than the caller. If the caller sees a
@@ -29,13 +31,13 @@ from typing import NamedTuple
 from .claims import Claims
 from .header import Header, Names, headers_for, seal_for
 
-MARK, GIVEN, DEFAULT = "  ", " ", "\t"
+MARK, GIVEN = "  ", " "
 
 
 class Input(NamedTuple):
     """The input for a call."""
 
-    #: The JSON that all releases write for the call. It already has its marks if it would be ambiguous without them.
+    #: The JSON of the call. It already has its marks if it would be ambiguous without them.
     text: str
     #: The marks that ``text`` still lacks. :meth:`sent` appends them, unless the bytes must stay as they are.
     ending: str
@@ -80,7 +82,7 @@ def without_marks(text: str) -> str:
 class Origin(NamedTuple):
     """The facts about a call that its receiver learns from the marks and the header."""
 
-    #: One ``GIVEN`` or ``DEFAULT`` for each value, or ``None`` if the input lacks ``MARK``.
+    #: One character for each value, or ``None`` if the input lacks ``MARK``.
     marks: str | None
     #: The names of the arguments that were passed by name, or ``None`` if the task has no header for this input.
     names: Names | None

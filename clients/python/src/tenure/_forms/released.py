@@ -1,7 +1,8 @@
-"""Rewrites an input as release 0.9.0 wrote it. A job from that release can only be resumed with the same bytes.
+"""Recognises the inputs that earlier releases have stored for a call, so that their jobs can be resumed.
 
-That release has no exact form for a member of a union, no mark for a dictionary that could be read as named arguments,
-and no list of the set fields beside the JSON of a model.
+Up to release 0.11.0, an input also holds the defaults of the function, and at first it had escapes for all non-ASCII
+characters. Release 0.9.0 has no exact form for a member of a union, no mark for a dictionary that could be read as
+named arguments, and no list of the set fields beside the JSON of a model.
 """
 
 from __future__ import annotations
@@ -10,13 +11,28 @@ import json
 from typing import Any
 
 from .._base.text import json_text
-from .arguments import encode
+from .arguments import Parameters, encode
 from .decoding import from_json
 from .marks import GIVEN, MARK
 from .values import TAG, to_json, with_sorted_sets
 
 
-def as_released(text: str) -> str:
+def is_same_call(stored: bytes, text: str, parameters: Parameters | None) -> bool:
+    """Return true if a stored input has the same arguments as ``text``. ``parameters`` is the function's, if known."""
+
+    def arguments(payload: bytes) -> str:
+        try:
+            return json.dumps((parameters or _ANY_ARGUMENTS).passed(payload))
+        except TypeError:  # The arguments fit only a decorator of the function.
+            return json.dumps(_ANY_ARGUMENTS.passed(payload))
+
+    try:
+        return (found := arguments(stored)) == arguments(text.encode()) or found == arguments(_as_in_0_9(text).encode())
+    except (TypeError, ValueError):  # The stored input is not JSON, or this process cannot decode a registered type.
+        return False
+
+
+def _as_in_0_9(text: str) -> str:
     """Return the input of release 0.9.0 for the same arguments."""
     data, ending = json.loads(text), text[len(text.rstrip()) :]
     if isinstance(data, dict) and data.get(TAG) == "call":
@@ -33,3 +49,6 @@ def as_released(text: str) -> str:
 def _without_set_fields(data: dict[str, Any]) -> dict[str, Any]:
     is_model = data.get(TAG) == "tenure:model" and isinstance(data["value"], dict)
     return {**data, "value": [*data["value"]]} if is_model else data
+
+
+_ANY_ARGUMENTS = Parameters(lambda *args, **kwargs: None)

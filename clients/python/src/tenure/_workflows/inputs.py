@@ -53,7 +53,10 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
     def canonical(inputs: Iterable[tuple[tuple[str, bytes], Header | None]]) -> list[Hashable]:
         return [(kind, _canonical_input(payload, header, functions.get(kind))) for (kind, payload), header in inputs]
 
-    return _places(canonical(zip(stored, stored_headers)), canonical(given_with_headers))
+    given_headers = (
+        header or (_NO_NAMES if task_of(call.kind) else None) for (_, header), call in zip(given_with_headers, calls)
+    )
+    return _places(canonical(zip(stored, stored_headers)), canonical(zip(given, given_headers)))
 
 
 def _as_submitted(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
@@ -104,3 +107,7 @@ def _with_sorted_members(data: dict[str, Any]) -> dict[str, Any]:
         data["value"].sort(key=json.dumps)
     # Release 0.9.0 has stored some models as if all their fields were set.
     return dict(sorted(without_set_fields(data).items()))
+
+
+#: The header for a call of a function without named arguments. A dictionary without marks is then one argument.
+_NO_NAMES = Header(names={}, seal="")

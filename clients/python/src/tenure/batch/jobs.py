@@ -222,12 +222,8 @@ class Job:
 
     def tasks(self, *, failed: bool = False) -> Iterator[JobTask]:
         """Yield all tasks in order, or with ``failed=True`` only the failed and lost tasks. Does not wait for them."""
-        first = 1
-        while first:  # The last page has no `next`.
-            page = self._http.send("GET", self._page_url(first, brief=True, failed=failed)).json()
-            self._note_status(page["job"])
-            yield from (record(JobTask, view, state=state_of(view)) for view in page["tasks"])
-            first = page.get("next")
+        for view in self._members(1, brief=True, failed=failed):
+            yield record(JobTask, view, state=state_of(view))
 
     def retry(
         self,
@@ -293,20 +289,30 @@ class Job:
                 self._post("tasks", {"first": next_number, "tasks": part})
             except Conflict:
                 # An earlier version of this package may have added the same tasks in another encoding.
-                if not any(self._accepts(next_number, form) for form in uploads.earlier_forms(part)):
+                if (stored := self._as_stored(next_number, part)) == part:
                     raise
+                first_of_piece = next_number
+                for piece in uploads.parts_of(stored):
+                    self._post("tasks", {"first": first_of_piece, "tasks": piece})
+                    first_of_piece += len(piece)
             next_number += len(part)
         return range(first, next_number)
 
-    def _accepts(self, first: int, tasks: list[NewTask]) -> bool:
-        """Send tasks, and return false if the job has other ones with these numbers."""
-        try:
-            for part in uploads.parts_of(tasks):
-                self._post("tasks", {"first": first, "tasks": part})
-                first += len(part)
-        except Conflict:
-            return False
-        return True
+    def _as_stored(self, first: int, tasks: list[NewTask]) -> list[NewTask]:
+        """Return the tasks from the number ``first`` on, with the inputs that the job has stored for the same calls."""
+        stored = [
+            uploads.as_stored(task, member, self._functions.get(task["kind"]))
+            for task, member in zip(tasks, self._members(first, inputs=True))
+        ]
+        return stored + tasks[len(stored) :]
+
+    def _members(self, first: int, **flags: bool) -> Iterator[Any]:
+        """Yield the JSON of the job's tasks from the number ``first`` on."""
+        while first:  # The last page has no `next`.
+            page = self._http.send("GET", self._page_url(first, **flags)).json()
+            self._note_status(page["job"])
+            yield from page["tasks"]
+            first = page.get("next")
 
     def _end(self, wait: Wait, timeout: float | None) -> Steps[JobStatus]:
         """Poll until the job has ended, and yield its status. ``wait`` is told which task the caller is waiting for."""

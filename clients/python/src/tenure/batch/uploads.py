@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import islice
@@ -20,11 +19,11 @@ from typing import Any, TypedDict
 
 from .._base.text import json_text
 from .._calls.options import TaskOptions
-from .._forms.fields import millis
-from .._forms.released import as_released
+from .._forms.fields import decoded, millis
+from .._forms.released import is_same_call
 from .._forms.values import with_sorted_sets
 from .._submission.describe import describe, describe_hook, sent_fields
-from ..tasks import Call, Shorthand
+from ..tasks import Call, Shorthand, TaskFunction
 from .hooks import OnFailure
 
 #: The description of a new task.
@@ -113,30 +112,11 @@ def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[st
     return {**new, "payload_text": with_sorted_sets(new["payload_text"])}
 
 
-def in_ascii(task: NewTask) -> NewTask:
-    """Return a task with its input as earlier releases send it: with escapes for all non-ASCII characters."""
-    return {**task, "payload_text": re.sub("[^\\x00-~]+", lambda run: json.dumps(run[0])[1:-1], task["payload_text"])}
-
-
-def earlier_forms(part: list[NewTask]) -> Iterator[list[NewTask]]:
-    """Yield the other forms in which earlier versions of the package may have sent these tasks.
-
-    If such a version has created the job, the cluster refuses the current encoding as a conflict. The caller then tries
-    these forms.
-    """
-    seen = [part]
-    for convert in (in_ascii, _as_released, lambda task: in_ascii(_as_released(task))):
-        if (form := [*map(convert, part)]) not in seen:
-            seen.append(form)
-            yield form
-
-
-def _as_released(task: NewTask) -> NewTask:
-    """Return a task with the input that release 0.9.0 sends for the same arguments."""
-    try:
-        return {**task, "payload_text": as_released(task["payload_text"])}
-    except (TypeError, ValueError):  # This process cannot decode its own input, such as one of a registered type.
-        return task
+def as_stored(task: NewTask, member: Mapping[str, Any], function: TaskFunction[Any, Any] | None) -> NewTask:
+    """Return a task with the input of a job's ``member`` if that is another encoding of it, and otherwise unchanged."""
+    stored = decoded(member, "input")
+    is_same = is_same_call(stored, task["payload_text"], function._parameters if function else None)
+    return {**task, "payload_text": stored.decode()} if is_same else task
 
 
 def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
