@@ -115,14 +115,6 @@ class Supervisor(Cluster):
             assert client.submit(double, 2).result(60) == 4
         assert notes[0].startswith("waits up to 60 s for a node")
 
-    def test_a_result_that_gives_way_is_acknowledged(self) -> None:
-        link, has_ended = mock.Mock(ttl=10), threading.Event()
-        reports = Reports(link, mock.Mock(), mock.Mock(take=list), lambda: False, lambda _: has_ended.set(), None)
-        self.addCleanup(reports.close)
-        reports.end(run_of(1), Done(1, b"", [], is_evictable=True))
-        assert has_ended.wait(60)
-        link.acknowledge.assert_called_once_with("t1")
-
     def test_an_attempt_ends_although_its_task_cannot_be_read(self) -> None:
         link, ended = mock.Mock(ttl=10, read_task=mock.Mock(side_effect=ValueError)), threading.Event()
         reports = Reports(link, mock.Mock(), mock.Mock(take=list), lambda: False, lambda _: ended.set(), mock.Mock())

@@ -110,7 +110,7 @@ class Lending(unittest.TestCase):
         assert [len(state.runs) for state in self.states.values()] == [1] * len(fences)
         assert self.pool.room() == 0 and len(self.pool.blocking_parents()) == len(fences)
         for fence in fences:
-            self.tell(Done(fence, b"", [], False, False))
+            self.tell(Done(fence, b"", []))
         assert self.pool.room() == 2
         for time, serving in ((processes.SPARE_TIME - 1, len(fences)), (processes.SPARE_TIME, 2)):
             self.clock.return_value = time
@@ -129,12 +129,12 @@ class Lending(unittest.TestCase):
             assert len(self.pool.blocking_parents()) == len(self.states) == bound + 1
             assert not self.pool.grow(False) and self.pool.grow(True)
         for fence in range(2):
-            self.tell(Done(fence, b"", [], False, False))
+            self.tell(Done(fence, b"", []))
         self.pool._processes.tick()
         assert self.pool._processes.limit == bound
 
     def test_a_task_that_is_assigned_to_this_worker_may_not_have_begun(self) -> None:
-        link = mock.Mock(registered={"id": "own"})
+        link = mock.Mock(_id="own")
         for workers, is_waiting in ((["other", "own"], True), (["own", "other"], False)):
             history = [{"event": "assigned", "worker": worker} for worker in workers]
             link.read_task.return_value = {"state": "assigned", "history": history}

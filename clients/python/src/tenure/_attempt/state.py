@@ -70,8 +70,6 @@ class State:
         self.users: set[int] = set()
         #: True if the message of a failure has the import path of the error's class, which Django's results need.
         self.qualifies_errors = False
-        #: True if the cluster may evict the record of the done task early when its quota is nearly used up.
-        self.is_evictable = False
         self._arguments: tuple[list[Any], dict[str, Any]] | None = None
 
     def assign(self, host: Host, assignment: Assignment, *, has_steps: bool = False) -> None:

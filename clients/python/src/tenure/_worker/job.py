@@ -222,7 +222,7 @@ class Job:
         # The effects may be impossible to send, which the block can turn into a pause. If the attempt is suspended, for
         # this or an earlier reason, `state.ending` has that error, and `done` is not used.
         with self._until_suspended():
-            done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored, state.is_evictable)
+            done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored)
         return done if state.ending.error is None else self.ending()
 
     def _suspension(self, ending: Suspended) -> Suspension:

@@ -16,7 +16,6 @@ import random
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -102,13 +101,6 @@ class Link:
             return dict(response.json())
         except TenureError:
             return {}
-
-    def acknowledge(self, task: str) -> None:
-        """Try to tell the cluster that it may drop a task that is done."""
-        with suppress(TenureError):
-            self.http.send(
-                "POST", "/v1/tasks:acknowledge", {"tasks": [task]}, node=self.node, timeout=self.ttl / 4, once=True
-            )
 
     def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
         """Send a request to the current node. ``verb`` is the last part of its path, such as ``heartbeat``."""

@@ -250,8 +250,6 @@ class Done(NamedTuple):
     effects: list[Any]
     #: True if a failure of the task could undo steps.
     has_steps: bool = False
-    #: True if the cluster may drop the task early when it is short of space.
-    is_evictable: bool = False
 
 
 class Failed(NamedTuple):

@@ -21,8 +21,6 @@ These flags of a ``Run`` change what is reported:
 * ``is_stopped``: the function was asked to stop, so its outcome may be partial.
 * ``is_late``: the worker has stopped it at its time limit. It fails, whatever it has returned.
 * ``is_given_up``: the worker has stopped it because the lease ended. Its outcome is not reported.
-* ``is_evictable``: the cluster may drop the done task early when the quota is short. The worker permits that with a
-  separate request, an *acknowledgement*.
 """
 
 from __future__ import annotations
@@ -154,10 +152,10 @@ class Reports:
             self._suspend(run, outcome)
             return
 
-        # The function has returned a result. An evictable result is not batched, because only `_report` acknowledges.
-        run.has_steps, run.is_evictable = outcome.has_steps, outcome.is_evictable
+        # The function has returned a result.
+        run.has_steps = outcome.has_steps
         fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
-        if fits_batch and not run.is_stopped and not run.is_evictable:
+        if fits_batch and not run.is_stopped:
             self._results.add(run, outcome)
         else:
             self._in_background(self._report, run, "complete", _result(run, outcome))
@@ -264,9 +262,6 @@ class Reports:
                 self._deliver(run, verb, report)
                 if verb == "complete" and not run.is_stopped:
                     may_be_aborted = False
-                    if run.is_evictable:
-                        # This tells the cluster that it may evict the result early when the quota is short.
-                        self._link.acknowledge(run.start.task)
             elif run.needs_release and self._link.can_move:
                 # The attempt was given up, but the new node counts its resources as taken until it is handed back.
                 self._deliver(run, "release", {"fence": run.start.fence, "message": "the worker had lost its lease"})

@@ -3,8 +3,9 @@
 Django's ``TaskResult`` shows a call's arguments, its attempts and its return value. This module builds it from a
 ``view``, the JSON description of a task in the cluster. A parameter ``task`` is Django's ``Task``: a declared function.
 
-``enqueue`` submits the arguments in an :class:`Envelope`, together with Django's facts about the call. The task's
-output repeats the envelope beside the return value, because the cluster drops the input of a task that is done.
+``enqueue`` submits the arguments in an :class:`Envelope`, together with Django's facts about the call. The cluster
+drops the input of a task that is done, so the output repeats these facts beside the return value. It leaves out the
+arguments, because an observer may read outputs, but no inputs. Outputs of release 0.11.0 and before have them.
 
 Django and its backport ``django-tasks`` each have their own classes for results, states and errors. ``interface_of``
 returns the classes of the package that a task belongs to, as an ``Interface``.
@@ -70,6 +71,12 @@ def envelope_in(args: Sequence[Any]) -> Envelope | None:
     """Return the envelope in the arguments of an input, or ``None`` if they are plain arguments without one."""
     is_envelope = len(args) == 1 and isinstance(args[0], dict) and args[0].keys() >= Envelope.__required_keys__
     return cast(Envelope, args[0]) if is_envelope else None
+
+
+def without_arguments(envelope: Envelope) -> dict[str, Any]:
+    """Return the envelope for an output. It lacks the claims, too, since they name the enum members in the call."""
+    facts = {name: value for name, value in envelope.items() if name in Envelope.__required_keys__}
+    return {**facts, "args": [], "kwargs": {}}
 
 
 def split_output(output: Any) -> tuple[Envelope | None, Any]:

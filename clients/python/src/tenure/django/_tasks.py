@@ -43,7 +43,7 @@ from .._attempt.state import state_of
 from .._base.decorators import is_same_code
 from .._calls.results import output_of
 from .._forms.claims import Claims
-from .._forms.values import Exact, dumps
+from .._forms.values import Exact
 from .._submission.foreign import Adapted
 from ..attempts import Attempt, Settling, current
 from ..errors import Fatal, Mistake
@@ -51,14 +51,20 @@ from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
 from ._inputs import Inputs, bare_call, bare_input, misfit, received_arguments, sent_arguments, sent_result
 from ._interfaces import INTERFACES, interface_of
-from ._results import Envelope, envelope_in, envelope_of, new_result, return_value, split_output, update
+from ._results import (
+    Envelope,
+    envelope_in,
+    envelope_of,
+    new_result,
+    return_value,
+    split_output,
+    update,
+    without_arguments,
+)
 from ._settings import configured
 
 #: Django's tasks by their import paths.
 DECLARED: dict[str, Any] = {}
-
-#: Size in bytes above which a task whose output is mostly its envelope may be evicted early from a full cluster.
-KEPT_ENVELOPE_MAX = 2048
 
 _TASK_CLASSES = tuple(interface.Task for interface in INTERFACES)
 
@@ -280,12 +286,8 @@ def _sendable(task: Any, prepare: Callable[..., Any], *values: Any) -> Any:
 
 def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     """Return the output for a return value. One that is too large fails here, before a signal reports a success."""
-    output = {"envelope": envelope, "value": value} if envelope else value
-    size = len(output_of(current(), output))
-    if envelope and size > KEPT_ENVELOPE_MAX:
-        value_size = len(dumps(value).encode())
-        # If the envelope makes up most of the output, a full cluster may evict the finished task early.
-        state_of(current()).is_evictable = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
+    output = {"envelope": without_arguments(envelope), "value": value} if envelope else value
+    output_of(current(), output)
     return output
 
 

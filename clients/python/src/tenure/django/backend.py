@@ -7,7 +7,7 @@ The result needs an id before the cluster knows the task. The id is therefore ra
 idempotency key, by which ``get_result`` finds the task.
 
 The task's input is an *envelope*: the arguments together with Django's data about the call. Its output repeats the
-envelope, because the cluster drops the input of a task that is done.
+envelope without the arguments, because the cluster drops the input of a task that is done.
 
 Two packages offer Django's task API, ``django.tasks`` and the backport, and an ``Interface`` has the classes of one of
 them. In *immediate* mode, tasks run in the calling thread without a cluster.
@@ -21,6 +21,7 @@ import uuid
 from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from functools import cached_property
 from typing import Any
 
@@ -34,7 +35,7 @@ from ._commit import on_commit
 from ._defaults import RUNNER
 from ._inputs import misfit, sent_arguments
 from ._interfaces import INTERFACES, Interface, interface_of
-from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, stored_result
+from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, stored_result, update
 from ._settings import configured
 from ._submit import client, once_key_of, sender
 from ._tasks import DECLARED, announce, declare, discover, function_of, options_of, refuse_replaced
@@ -118,12 +119,13 @@ class TenureBackend(_Base):
         """Return the current state of a task. It is available from the commit until the task's record expires.
 
         ``errors`` and ``started_at`` cover roughly the last 15 attempts. After a timeout, a crash or a cancellation,
-        the error's class is :class:`tenure.TaskFailed`. Replays and scheduled runs have no Django result.
+        the error's class is :class:`tenure.TaskFailed`. Replays and scheduled runs have no Django result. ``args`` and
+        ``kwargs`` are empty once the task has succeeded, because the cluster then drops its input.
         """
         if configured().is_immediate:
             for result in _IMMEDIATE_RESULTS.copy():
                 if result.id == result_id:
-                    return result
+                    return _as_in_cluster(result)
         elif re.fullmatch("[0-9a-f]{32}", str(result_id)):
             with suppress(NotFound):
                 return self._read(result_id)
@@ -172,6 +174,13 @@ def _envelope(path: str, payload: bytes) -> Envelope | None:
         return envelope_in(function_of(path).decode(payload))
     except Fatal:
         return None
+
+
+def _as_in_cluster(result: Any) -> Any:
+    """Return an immediate result as a cluster would: without its arguments if the task has succeeded."""
+    if result.status == interface_of(result.task).SUCCESSFUL:
+        update(result := copy(result), args=[], kwargs={})
+    return result
 
 
 def _run_immediately(call: Call[Any], new: Mapping[str, Any], result: Any) -> None:

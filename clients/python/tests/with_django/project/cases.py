@@ -19,7 +19,6 @@ from shop import tasks, urls
 
 import tenure.django.testing
 import tenure.testing
-from tenure._attempt.state import state_of
 from tenure._submission.describe import describe
 from tenure._submission.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
 from tenure.batch.hooks import Failure
@@ -143,7 +142,7 @@ class WithoutCluster(TestCase):
 
     def test_an_exit_and_too_large_a_value_are_failures(self):
         with self.captureOnCommitCallbacks(execute=True):
-            results = tasks.leave.enqueue(), tasks.echo.enqueue("x" * 600_000)
+            results = tasks.leave.enqueue(), tasks.repeat.enqueue("x" * 600_000, times=2)
         self.assertEqual([result.errors[0].exception_class for result in results], [SystemExit, tenure.Fatal])
 
     def test_mistakes_are_raised_before_the_commit(self):
@@ -185,11 +184,23 @@ class WithCluster(TransactionTestCase):
         cls.addClassCleanup(stack.close)
         cls.cluster = stack.enter_context(tenure.django.testing.cluster())
 
-    def test_a_result_has_its_call_and_its_dates(self):
+    def test_an_output_has_no_arguments(self):
+        result = finished(tasks.repeat.enqueue("reset-link", times=0))
+        self.assertEqual((result.args, result.kwargs, result.return_value), (["reset-link"], {"times": 0}, ""))
+        status = tenure.django.task_of(result).status()
+        self.assertIn(result.id, status["output"])
+        self.assertNotIn("reset-link", str(status))
+
+    def test_an_output_of_an_earlier_release_is_read_with_its_arguments(self):
+        with mock.patch("tenure.django._tasks.without_arguments", dict):
+            result = tasks.repeat.get_result(finished(tasks.repeat.enqueue("a", times=2)).id)
+        self.assertEqual((result.args, result.kwargs, result.return_value), (["a"], {"times": 2}, "aa"))
+
+    def test_a_result_has_its_task_and_its_dates(self):
         start, kwargs = timezone.now() + timedelta(seconds=0.2), {"key": {"$tenure": "call"}, "id": "ü"}
         task = tasks.echo.using(priority=-100, queue_name="mail", run_after=start)
         result = tasks.echo.get_result(finished(task.enqueue((1, 2), **kwargs)).id)
-        self.assertEqual((result.task, result.args, result.kwargs), (task, [[1, 2]], kwargs))
+        self.assertEqual((result.task, result.args, result.kwargs), (task, [], {}))
         self.assertEqual((result.return_value, result.attempts, result.errors), ([[[1, 2]], kwargs], 1, []))
         self.assertTrue(result.enqueued_at < result.started_at == result.last_attempted_at <= result.finished_at)
         with override_settings(USE_TZ=False):
@@ -371,17 +382,17 @@ class WithCluster(TransactionTestCase):
         task = self.cluster.submit("team/shop.tasks.divide", 6)
         self.assertRaisesRegex(tenure.TaskFailed, "does not fit", task.result, 60)
 
-    def test_hooks_see_no_envelope_and_a_large_one_gives_way(self):
-        seen, text = [], "x" * 3000
+    def test_hooks_see_no_envelope(self):
+        seen, text = [], "x"
 
         def note(attempt):
             yield
-            seen.append((attempt.args, attempt.kwargs, attempt.result, state_of(attempt).is_evictable))
+            seen.append((attempt.args, attempt.kwargs, attempt.result))
 
         self.addCleanup(ATTEMPT_HOOKS.pop, tenure.around_attempt(note))
         for times in (0, 2):
             finished(tasks.repeat.enqueue(text, times=times))
-        self.assertEqual(seen, [((text,), {"times": 0}, "", True), ((text,), {"times": 2}, text * 2, False)])
+        self.assertEqual(seen, [((text,), {"times": 0}, ""), ((text,), {"times": 2}, text * 2)])
 
 
 class WithLastingConnections(TransactionTestCase):

@@ -81,8 +81,6 @@ class Run:
     is_set_aside: bool = False
     #: True if its process has ended before its function.
     has_lost_process: bool = False
-    #: True if the cluster may evict its result early when the quota is short.
-    is_evictable: bool = False
 
     @property
     def oldest_awaited(self) -> str | None:
