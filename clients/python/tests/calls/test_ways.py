@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import warnings
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from datetime import datetime, timedelta, timezone
@@ -18,6 +17,7 @@ import tenure
 from tenure._calls.options import FIELDS
 from tenure._submission.describe import sent_fields
 from tenure.batch.uploads import announced
+from tenure.errors import Mistake
 
 from .test_options import properties
 
@@ -77,9 +77,6 @@ class Ways(RealCluster):
 
     def setUp(self) -> None:
         super().setUp()
-        self.stack.enter_context(warnings.catch_warnings())
-        warnings.filterwarnings("error", "the undo task")
-        warnings.filterwarnings("ignore", "`keep` has no effect")
         assert self.client.submit("awaited").id == "t1"
         self.session = self.stack.enter_context(self.client.session(ttl=60)).id
 
@@ -96,8 +93,8 @@ class Ways(RealCluster):
             with self.subTest(kind):
                 try:
                     create(kind, option)
-                except (tenure.Invalid, TypeError, RuntimeWarning, Refused) as error:
-                    assert expected == "no", error
+                except (tenure.Invalid, TypeError, Mistake, Refused) as error:
+                    assert expected == ("owner" if kind == "child-keep_ms" and type(error) is Mistake else "no"), error
                 else:
                     task = self.newest(kind)
                     found = "yes" if sample.shown in json.dumps(task.get(sample.field)) else "reset"
@@ -219,6 +216,11 @@ class Ways(RealCluster):
         }
         for way, create in ways.items():
             self.check(way, create, lambda row, sample: {row["Python"]: sample.value})
+
+    def test_keep_on_a_child_is_refused(self) -> None:
+        child = tenure.task(name="child")(lambda number: number)
+        parent = tenure.task(name="parent")(lambda: tenure.current().map("a", child, [1], keep=60))
+        self.assertRaisesRegex(Mistake, "cannot have `keep`", parent)
 
     def test_the_command_line(self) -> None:
         (self.folder / "lines").write_text("1\n")

@@ -200,9 +200,14 @@ async def stray_effect() -> None:
     await asyncio.gather(run.step_async("a", wait), run.step_async("b", write))
 
 
+@tenure.task(limits="no such limit")
+def limited() -> None:
+    pass
+
+
 @tenure.task(retries=0)
 def decorated_step() -> None:
-    tenure.current().step("a", note, "", "")
+    tenure.current().step("a", limited)
 
 
 @tenure.task(retries=0)

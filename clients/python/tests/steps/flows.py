@@ -53,7 +53,7 @@ async def charge_async(cart: str) -> Receipt:
     return charge(cart)
 
 
-@tenure.task(limits="no such limit")
+@tenure.task
 def note(name: str, event: str) -> None:
     SEEN[name].append(event)
 

@@ -6,25 +6,26 @@ object that defines that task for the cluster.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
 from .._forms.marks import MARK
+from ..errors import Mistake
 from ..tasks import Call
 from .describe import describe, sent_fields
 
 
 def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType({})) -> dict[str, Any]:
-    """Return the description of an undo task.
+    """Return the description of an undo task. Raises ``Mistake`` if its decorator sets an option that it cannot have.
 
-    The function's decorator also serves other calls, so it may set options that an undo task cannot have. These are
-    dropped with a warning.
+    The cluster refuses such an option, too, but only this function knows where it comes from.
     """
     new, explicit = describe(call, options=options, way="undo"), sent_fields(options)
-    unsupported = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in explicit]
-    return _without(new, unsupported, "undo tasks do not support these options")
+    if names := ", ".join(name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in explicit):
+        remedy = "call its function from another task function that lacks these options"
+        raise Mistake(f"`{new['kind']}` cannot be an undo task with the {names} of its decorator; {remedy}")
+    return new
 
 
 def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:
@@ -34,13 +35,6 @@ def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dic
     if new["payload_text"].lstrip() in ("null", f"null{MARK}"):
         new["payload_text"] = ""
     send({"task": new})
-
-
-def _without(new: Mapping[str, Any], names: list[str], why: str) -> dict[str, Any]:
-    if names:
-        text = f"the undo task `{new['kind']}` runs without the {', '.join(names)} of its decorator: {why}"
-        warnings.warn(text, RuntimeWarning, stacklevel=2)
-    return {name: value for name, value in new.items() if name not in names}
 
 
 #: The beginnings of the fields that an undo task cannot have.

@@ -20,7 +20,6 @@ same way. The cluster refuses the step if that leaves out a former child with fi
 from __future__ import annotations
 
 import logging
-import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -32,7 +31,7 @@ from .._calls.results import typed_result
 from .._forms.annotations import returned_by
 from .._forms.fields import check_options, decoded, result_of
 from .._submission.functions import function_of
-from ..errors import TaskFailed
+from ..errors import Mistake, TaskFailed
 from ..steps.errors import ChildFailed, Suspended
 from ..tasks import Call, Shorthand
 from .inputs import in_fixed_order, places_of
@@ -69,7 +68,7 @@ class Children:
         """
         check_options(options, TaskOptions)
         if options.get("keep") is not None:
-            warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
+            raise Mistake(f"the step `{self._name}` cannot have `keep`: a child stays as long as its parent")
 
         # A stored step must have the same number of children. It is complete if all of them are submitted.
         if record and (total := record["children"]["total"]) != len(self._calls):

@@ -33,10 +33,10 @@ def check_settings(**_: object) -> list[Any]:
 
 
 def _unused_patterns(patterns: Iterable[str]) -> list[Any]:
-    """Return a warning for each pattern without a task."""
+    """Return an error for each pattern without a task."""
     hint = "use the import path of a task, without PREFIX"
     return [
-        checks.Warning(f"{pattern!r} in TENURE['OPTIONS'] matches no task of django.tasks", hint, id="tenure.W001")
+        checks.Error(f"{pattern!r} in TENURE['OPTIONS'] matches no task of django.tasks", hint, id="tenure.E001")
         for pattern in patterns
         if not fnmatch.filter(DECLARED, pattern)
     ]

@@ -108,9 +108,12 @@ class WithoutCluster(TestCase):
             with override_settings(TENURE={"IMMEDIATE": False}):
                 tenure.Client().submit(tasks.note, 1)
 
-    def test_a_pattern_without_a_task_and_a_missing_hook_get_warnings(self):
-        [warning] = [one for one in checks.run_checks() if one.id != "tenure.W003"]
-        self.assertIn("'*.misspelt'", warning.msg)
+    def test_a_pattern_without_a_task_is_an_error(self):
+        with override_settings(TENURE={"OPTIONS": {"*.misspelt": {"retries": 1}}}):
+            [error] = checks.run_checks()
+        self.assertTrue(error.is_serious() and "'*.misspelt'" in error.msg)
+
+    def test_a_missing_hook_gets_a_warning(self):
         with override_settings(TENURE={"OPTIONS": {"*": {"on_failure": "shop.tasks.missing"}}}):
             self.assertEqual([one.id for one in checks.run_checks()], ["tenure.W002"])
 
@@ -467,5 +470,5 @@ class WithCommand(TransactionTestCase):
             self.assertRegex("".join(logs.output), "unknown_to_workers.*module `tasks`.*queue.mail.*--queue")
 
             worker.terminate()
-            self.assertIn("'*.misspelt' in TENURE['OPTIONS'] matches no task", worker.communicate(timeout=60)[1])
+            worker.communicate(timeout=60)
             self.assertEqual(worker.returncode, 0)

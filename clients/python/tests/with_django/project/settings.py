@@ -10,5 +10,5 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": file, "
 
 TENURE = {
     "PREFIX": "team/",
-    "OPTIONS": {"*.decline": {"retries": 1, "backoff": 0.01}, "*.misspelt": {}},
+    "OPTIONS": {"*.decline": {"retries": 1, "backoff": 0.01}},
 }
