@@ -29,6 +29,8 @@ class MockCluster:
         self.fault: Callable[[str, str], Answer | None] = lambda method, path: None
         #: All requests, each as its method and path.
         self.requests: list[str] = []
+        #: The values of the header ``User-Agent`` in these requests.
+        self.user_agents: set[str | None] = set()
         self.servers = [_Server(self) for _ in range(count)]
 
     @property
@@ -243,6 +245,7 @@ class _Handler(BaseHTTPRequestHandler):
         length = int(self.headers.get("content-length") or 0)
         body = json.loads(self.rfile.read(length) or b"{}")
         cluster.requests.append(f"{self.command} {self.path}")
+        cluster.user_agents.add(self.headers["User-Agent"])
         try:
             answer = cluster.fault(self.command, self.path)
             status, document = answer or cluster.answer(self.server.address, self.command, self.path, body)

@@ -142,6 +142,11 @@ class Executors(Cluster):
                 assert b"Traceback" in error.output
                 assert cluster.tasks[error.task]["attempts"] == attempts
 
+    def test_requests_name_the_package_and_its_version(self) -> None:
+        cluster, client = self.start()
+        client.submit("resize")
+        assert cluster.user_agents == {f"tenure-python/{tenure.__version__}"}
+
     def test_what_is_no_task_or_has_no_json_form_is_refused_at_once(self) -> None:
         _, client = self.start()
         with tenure.Executor(client=client) as executor:

@@ -6,6 +6,7 @@ from ._attempt.steps import Steps as _Steps
 from ._calls.retries import FOREVER, Retry
 from ._calls.status import Progress, TaskState, TaskStatus
 from ._forms.values import register_type
+from ._http import Transport as _Transport
 from ._processes.hooks import on_process_stop
 from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
 from ._workflows.local.task import SingleStep as _SingleStep
@@ -66,6 +67,7 @@ from .tasks import DefaultClient as _DefaultClient
 from .worker import Worker
 
 __version__ = "0.11.0"
+_Transport.user_agent = f"tenure-python/{__version__}"
 
 # The modules are layered, and `tasks` may not import `defaults` from a higher layer. So its functions are set here.
 _DefaultClient.submit, _DefaultClient.submit_async = _defaults.submit, _defaults.submit_async

@@ -177,6 +177,8 @@ class _Connections:
 class Transport:
     """Sends requests to the nodes of a cluster. Threads can share it, and each process has its own connections."""
 
+    #: The name and the version of this package, by which a node recognises a client that is too old.
+    user_agent: ClassVar[str]
     #: The cluster of ``tenure.testing``, while there is one.
     test_place: ClassVar[Place | None] = None
     #: Functions that may refuse a request which submits or changes work. They are unrelated to the guards of locks.
@@ -596,7 +598,12 @@ class Transport:
         # The node is told a shorter timeout than the client's own, so that it gives up first: its error says more than
         # a missing response.
         limit = max(0.75 * (try_limit - wait), longest - min(MARGIN_MAX, longest / 4))
-        all_headers = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int(limit * 1000))), **headers}
+        all_headers = {
+            "Host": _host(node),
+            "User-Agent": self.user_agent,
+            "X-Timeout-Ms": str(max(1, int(limit * 1000))),
+            **headers,
+        }
         content = json_text(body).encode() if isinstance(body, dict) else body
         if isinstance(body, dict):
             all_headers["Content-Type"] = "application/json"
