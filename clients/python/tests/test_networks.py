@@ -294,7 +294,7 @@ class Networks(unittest.TestCase):
     def test_a_claim_keeps_its_place_if_its_node_falls_silent(self) -> None:
         first = self.serve(lambda call: None if "/claims/" in call.path else call.as_node(state="waiting"))
         second = self.serve(lambda call: call.as_node(state="held", fence=9 if call.command == "GET" else 10))
-        with mock.patch("tenure.coordination.claims.LONG_POLL", 0.1):
+        with mock.patch("tenure.coordination._claims.LONG_POLL", 0.1):
             assert self.client(first, second, timeout=3).lock("a", wait=60).fence == 9
 
     def test_a_first_wait_for_a_result_outlasts_a_login_page(self) -> None:

@@ -1,10 +1,10 @@
 """Client and workers for Tenure, a fault-tolerant coordination service and task queue."""
 
-from . import defaults as _defaults
-from . import txn
+from . import _defaults, txn
 from ._attempt.steps import Steps as _Steps
 from ._calls.retries import FOREVER, Retry
 from ._calls.status import Progress, TaskState, TaskStatus
+from ._defaults import default_client, set_default_client, using_client
 from ._forms.values import register_type
 from ._http import Transport as _Transport
 from ._processes.hooks import on_process_stop
@@ -28,7 +28,6 @@ from .coordination.primitive import Holder
 from .coordination.queues import AsyncQueue, AsyncQueueItem, Queue, QueueItem
 from .coordination.registrations import AsyncRegistration, Registration
 from .coordination.semaphores import AsyncSemaphore, Semaphore
-from .defaults import default_client, set_default_client, using_client
 from .errors import (
     ActorFailed,
     Conflict,
@@ -69,7 +68,7 @@ from .worker import Worker
 __version__ = "0.11.0"
 _Transport.user_agent = f"tenure-python/{__version__}"
 
-# The modules are layered, and `tasks` may not import `defaults` from a higher layer. So its functions are set here.
+# The modules are layered, and `tasks` may not import `_defaults` from a higher layer. So its functions are set here.
 _DefaultClient.submit, _DefaultClient.submit_async = _defaults.submit, _defaults.submit_async
 _DefaultClient.is_default = _defaults.is_default
 

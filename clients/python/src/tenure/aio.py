@@ -22,9 +22,9 @@ from ._submission.foreign import ForeignTask
 from ._submission.overloads import SubmitAsync, typed_as
 from .actors import Actor, ActorView
 from .attempts import Wait
+from .batch._outputs import pieces
 from .batch.async_jobs import AsyncJob
 from .batch.history import History, HistoryFilter
-from .batch.outputs import pieces
 from .batch.views import JobStatus
 from .client import Client
 from .coordination.barriers import AsyncBarrier

@@ -35,13 +35,13 @@ from .batch.history import History, HistoryFilter, newest_with_key, search
 from .batch.hooks import pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
+from .coordination._claims import this_process
+from .coordination._primitive import Primitive
 from .coordination.barriers import Barrier
-from .coordination.claims import this_process
 from .coordination.counters import Counter
 from .coordination.elections import Election, Leadership
 from .coordination.groups import Group
 from .coordination.once import Once
-from .coordination.primitive import Primitive
 from .coordination.queues import Queue
 from .coordination.registrations import Registration
 from .coordination.semaphores import Semaphore

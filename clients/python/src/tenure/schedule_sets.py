@@ -19,13 +19,13 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakSet
 
+from ._defaults import default_client
 from ._deployment.changes import is_unchanged
 from ._deployment.obsolete_runs import ObsoleteRuns
 from ._forms.fields import check_options, span_of
 from ._submission.describe import call_of
 from ._submission.foreign import ForeignTask, adapt
 from .client import Client
-from .defaults import default_client
 from .errors import Conflict
 from .schedules import Schedule, ScheduleOptions, describe_schedule, with_project_zone
 from .tasks import Call, as_task

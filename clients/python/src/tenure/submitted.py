@@ -34,7 +34,7 @@ from ._submission.replays import warnings_before_replay
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved
 from .attempts import Wait
-from .batch.outputs import pieces
+from .batch._outputs import pieces
 from .errors import Conflict
 from .steps.views import Step, step_of
 from .tasks import Call, TaskFunction

@@ -325,7 +325,7 @@ class Shorthand(Call[Any]):
 
 
 class DefaultClient:
-    """The functions of :mod:`tenure.defaults`. The package sets them, because that module imports this one."""
+    """The functions of ``tenure._defaults``. The package sets them, because that module imports this one."""
 
     submit: ClassVar[Callable[[Call[Any], Mapping[str, Any]], Task[Any]]]
     submit_async: ClassVar[Callable[[Call[Any], Mapping[str, Any]], Coroutine[Any, Any, Task[Any]]]]

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from unittest import mock
 
+from ._defaults import using_runner, without_cluster
 from ._forms.resources import Resources
 from ._forms.values import dumps
 from ._http import Transport
@@ -35,7 +36,6 @@ from ._testing.workers import ClusterWorker
 from ._workflows.local import inbox
 from ._workflows.local.inbox import Signal
 from ._workflows.local.task import FAKES
-from .defaults import using_runner, without_cluster
 from .tasks import Call, as_task
 
 T = TypeVar("T")

@@ -16,10 +16,10 @@ from test_cluster import Cluster, double
 
 import tenure
 from tenure._submission.describe import describe
-from tenure.batch import uploads
+from tenure.batch import _uploads as uploads
 
 PROGRAM = """import os, sys, tenure
-tenure.batch.uploads.PART_TASKS = 4
+tenure.batch._uploads.PART_TASKS = 4
 
 def inputs():
     for number in range(10):
@@ -143,7 +143,7 @@ class Jobs(RealCluster):
         self.assertRaises(tenure.TaskFailed, list, job.results())
         long, error = job.results(return_exceptions=True)
         assert long["stdout"] == subprocess.check_output(["seq", "2000"], text=True) and "cut" not in long
-        with mock.patch("tenure.batch.outputs.LOADED_MAX", 2000):
+        with mock.patch("tenure.batch._outputs.LOADED_MAX", 2000):
             self.assertRaisesRegex(tenure.Invalid, "in pieces", next, job.results())
         [failed] = job.tasks(failed=True)
         assert (failed.number, failed.id) == (2, error.task) and "cat" in failed.summary

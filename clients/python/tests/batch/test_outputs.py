@@ -13,7 +13,7 @@ from real_cluster import RealCluster, shell
 
 import tenure
 from tenure._http import Reply
-from tenure.batch.outputs import PIECE, Absences, pieces, whole_result
+from tenure.batch._outputs import PIECE, Absences, pieces, whole_result
 
 
 class Outputs(RealCluster):
@@ -46,7 +46,7 @@ class Faults(unittest.TestCase):
     def test_the_node_with_the_file_may_be_away_for_a_while(self) -> None:
         assert self.read(b"ab", tenure.NotFound("away"), b"cd") == b"abcd"
         self.assertRaises(TimeoutError, self.read, tenure.NotFound("away"), absences=Absences(end=0))
-        with mock.patch("tenure.batch.outputs.ABSENCE_MAX", 0):
+        with mock.patch("tenure.batch._outputs.ABSENCE_MAX", 0):
             self.assertRaises(tenure.NotFound, self.read, b"ab", tenure.NotFound("away"))
 
     def test_other_bytes_are_an_error(self) -> None:
@@ -57,7 +57,7 @@ class Faults(unittest.TestCase):
         report = {"stdout": "a", "stderr": "d", "stderr_file": {"node": "n1", "bytes": 4}, "cut": {"stderr_bytes": 3}}
         view, absences = {"id": "t1", "kind": "exec", "state": "done", "output": json.dumps(report)}, Absences()
         http = mock.Mock(**{"send.side_effect": tenure.NotFound("away")})
-        with mock.patch("tenure.batch.outputs.time") as time, self.assertLogs("tenure") as logs:
+        with mock.patch("tenure.batch._outputs.time") as time, self.assertLogs("tenure") as logs:
             time.monotonic.side_effect = range(0, 1000, 20)
             assert [whole_result(http, view, absences) for _ in range(3)] == [report] * 3
         assert time.sleep.call_count == 1 and "only the end of its stderr: away" in logs.output[2]

@@ -7,7 +7,7 @@ from typing import Any
 
 from real_cluster import RealCluster
 
-from tenure.batch.uploads import PACKED_MAX, SUMMARY_MAX
+from tenure.batch._uploads import PACKED_MAX, SUMMARY_MAX
 
 TASKS = 100
 

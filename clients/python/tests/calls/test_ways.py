@@ -16,7 +16,7 @@ from real_cluster import TESTS, RealCluster
 import tenure
 from tenure._calls.options import FIELDS
 from tenure._submission.describe import sent_fields
-from tenure.batch.uploads import announced
+from tenure.batch._uploads import announced
 from tenure.errors import Mistake
 
 from .test_options import properties

@@ -17,7 +17,7 @@ from tenure._forms.marks import Input
 from tenure._forms.results import retyped
 from tenure._forms.values import dumps
 from tenure._workflows.inputs import places_of
-from tenure.batch.uploads import describe_member
+from tenure.batch._uploads import describe_member
 
 
 class Size(enum.IntEnum):

@@ -36,7 +36,7 @@ BODIES = {
 class Mocked:
     @classmethod
     def connect(cls, stack: ExitStack) -> tenure.Client:
-        stack.enter_context(mock.patch("tenure.batch.uploads.PART_TASKS", 10))
+        stack.enter_context(mock.patch("tenure.batch._uploads.PART_TASKS", 10))
         cls.cluster = stack.enter_context(MockSteps(2))
         return stack.enter_context(tenure.Client(cls.cluster.nodes))
 

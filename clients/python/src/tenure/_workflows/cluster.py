@@ -31,8 +31,8 @@ from .._forms.header import HEADER, own_headers
 from .._http import Transport, escape, is_transient, with_query
 from .._submission.undo import describe_undo
 from ..attempts import Attempt
+from ..batch._uploads import describe_member, parts_of
 from ..batch.jobs import PAGE
-from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, Mistake, Stopped, TenureError, Unavailable
 from ..steps.errors import Suspended
 from ..tasks import Call

@@ -11,7 +11,7 @@ from typing import Any
 
 from .._base.text import json_text
 from .._http import Transport
-from ..batch.outputs import pieces, put_stream, report_of
+from ..batch._outputs import pieces, put_stream, report_of
 
 
 def with_whole_outputs(http: Transport, children: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:

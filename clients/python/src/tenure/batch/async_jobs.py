@@ -10,7 +10,7 @@ from .._forms.resources import Resources
 from .._submission.foreign import ForeignTask
 from ..attempts import Wait
 from ..tasks import Call
-from .uploads import AddOptions, JobSettings
+from ._uploads import AddOptions, JobSettings
 from .views import JobStatus, JobTask
 
 if TYPE_CHECKING:

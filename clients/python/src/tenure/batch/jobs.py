@@ -38,9 +38,9 @@ from .._submission.functions import function_of
 from ..attempts import Wait
 from ..errors import Conflict, NotFound, TenureError, Unavailable
 from ..tasks import Call, TaskFunction
-from . import uploads
-from .outputs import Absences, whole_result
-from .uploads import AddOptions, JobSettings, NewTask
+from . import _uploads as uploads
+from ._outputs import Absences, whole_result
+from ._uploads import AddOptions, JobSettings, NewTask
 from .views import JobStatus, JobTask, status_of
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from .._http.polling import end_of
 from .._http.threads import Acquisition, in_own_thread
 from ..errors import Lost
 from ..sessions import LOSS_HINT, Guard, Session
+from ._primitive import Primitive
 from .guards import AsyncGuard, AsyncSession, claiming
-from .primitive import Primitive
 
 
 class Barrier:

@@ -11,9 +11,10 @@ from .._http.polling import Pending, Steps
 from .._http.threads import Acquisition, Pool, in_own_thread
 from .._http.watching import AsyncWatch, Watch
 from ..sessions import Guard, Session
-from .claims import bytes_of, value_field
+from ._claims import bytes_of, value_field
+from ._primitive import Primitive, holders_of
 from .guards import AsyncGuard, AsyncSession, claiming
-from .primitive import Holder, Primitive, holders_of
+from .primitive import Holder
 from .registrations import AsyncRegistration, Registration
 
 

@@ -22,7 +22,7 @@ from .._base.leases import give_up, run_during
 from .._http.threads import Acquisition, acquisition, in_own_thread, release_in_own_thread
 from ..errors import Lost
 from ..sessions import Guard, Session
-from .claims import G
+from ._claims import G
 
 if TYPE_CHECKING:
     from typing_extensions import Self

@@ -18,9 +18,9 @@ from .._forms.values import dumps
 from .._http.threads import Pool, in_own_thread
 from ..errors import Invalid, NotFound, TenureError
 from ..sessions import Guard
-from .claims import this_process
+from ._claims import this_process
+from ._primitive import Primitive
 from .guards import AsyncGuard
-from .primitive import Primitive
 
 T = TypeVar("T")
 

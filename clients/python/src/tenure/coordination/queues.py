@@ -9,9 +9,9 @@ from .._forms.fields import decoded
 from .._http.idempotency import WriteIdentity
 from .._http.threads import Acquisition, Pool, in_own_thread
 from ..sessions import Guard, Session
-from .claims import this_process, value_field
+from ._claims import this_process, value_field
+from ._primitive import Primitive
 from .guards import AsyncGuard, AsyncSession, claiming
-from .primitive import Primitive
 
 
 class Queue:

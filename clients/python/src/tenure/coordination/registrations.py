@@ -34,7 +34,7 @@ from .._http.bound import CLUSTER_ID, cluster_header
 from .._http.idempotency import WriteIdentity
 from .._http.threads import in_own_thread
 from ..errors import TenureError
-from .primitive import Primitive
+from ._primitive import Primitive
 
 if TYPE_CHECKING:
     from typing_extensions import Self

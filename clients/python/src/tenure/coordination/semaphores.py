@@ -6,9 +6,9 @@ from datetime import timedelta
 
 from .._http.threads import Acquisition
 from ..sessions import Guard, Session
-from .claims import this_process
+from ._claims import this_process
+from ._primitive import Primitive
 from .guards import AsyncGuard, AsyncSession, claiming
-from .primitive import Primitive
 
 
 class Semaphore:

@@ -17,11 +17,11 @@ from django.db import DEFAULT_DB_ALIAS
 from .._base.clock import now
 from .._base.text import printable
 from .._calls.options import SubmitOptions
+from .._defaults import default_client, is_mocked, local_runner
 from .._http import Transport
 from .._submission.describe import describe
 from .._submission.once_keys import submit_once
 from ..client import Client
-from ..defaults import default_client, is_mocked, local_runner
 from ..errors import TenureError
 from ..submitted import Task
 from ..tasks import Call

@@ -58,7 +58,7 @@ from typing import Any
 from ..._forms.fields import date_of
 from ..._submission.describe import describe
 from ..._submission.undo import describe_undo
-from ...batch.uploads import describe_member
+from ...batch._uploads import describe_member
 from ...errors import Mistake
 from ...tasks import Call
 from ..records import (
