@@ -7,6 +7,8 @@ import subprocess
 
 from real_cluster import TESTS, RealCluster
 
+from tenure._forms.values import find_class, name_of
+
 JOBS = """
 import tenure
 
@@ -84,6 +86,15 @@ client = tenure.Client()
 """
 
 
+STORED_CLASSES = """
+import dataclasses, tenure
+
+for cls in [getattr(tenure, name) for name in tenure.__all__] + [*vars(tenure.errors).values()]:
+    if isinstance(cls, type) and (issubclass(cls, (BaseException, tuple)) or dataclasses.is_dataclass(cls)):
+        print(f"{cls.__module__}:{cls.__qualname__}")
+"""
+
+
 class Release(RealCluster):
     def setUp(self) -> None:
         super().setUp()
@@ -105,6 +116,11 @@ class Release(RealCluster):
     def test_a_new_worker_serves_an_old_caller(self) -> None:
         self.python("-m", "tenure", "worker", "calls", "--processes", "2")
         assert self.python("calls.py", env=self.old).wait(60) == 0, self.said()
+
+    def test_the_classes_that_stored_values_and_errors_may_name_have_not_moved(self) -> None:
+        assert self.python("-c", STORED_CLASSES, env=self.old).wait(60) == 0, self.said()
+        names = self.said().split()
+        assert "tenure.attempts:Fatal" in names and [name_of(find_class(name)) for name in names] == names
 
     def check(self, code: str, **options: object) -> None:
         assert self.python("-c", f"from defaults import *; {code}", **options).wait(120) == 0, self.said()

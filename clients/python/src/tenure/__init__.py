@@ -11,8 +11,9 @@ from ._processes.hooks import on_process_stop
 from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
 from ._workflows.local.task import SingleStep as _SingleStep
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
-from .aio import AsyncClient
+from .aio import AsyncActor, AsyncClient, AsyncSchedules
 from .attempts import Attempt, current
+from .batch.async_jobs import AsyncJob
 from .batch.history import History, HistoryGap, PastTask
 from .batch.hooks import Failure, Hook
 from .batch.jobs import Job
@@ -84,12 +85,14 @@ __all__ = [
     "ActorRow",
     "ActorView",
     "Actors",
+    "AsyncActor",
     "AsyncBarrier",
     "AsyncClient",
     "AsyncCounter",
     "AsyncElection",
     "AsyncGroup",
     "AsyncGuard",
+    "AsyncJob",
     "AsyncKv",
     "AsyncLeadership",
     "AsyncMembership",
@@ -98,6 +101,7 @@ __all__ = [
     "AsyncQueue",
     "AsyncQueueItem",
     "AsyncRegistration",
+    "AsyncSchedules",
     "AsyncSemaphore",
     "AsyncSession",
     "AsyncShard",

@@ -452,3 +452,6 @@ class Wait:
         """Take the slot back."""
         if self._state is not None:
             self._state.waits.note(self, self._state.host, lasts=False)
+
+
+__all__ = ["Attempt", "Fatal", "Stopped", "current"]

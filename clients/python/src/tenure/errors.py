@@ -159,3 +159,18 @@ def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     )
     error._reason = problem.get("reason")
     return error
+
+
+__all__ = [
+    "ActorFailed",
+    "Conflict",
+    "Fatal",
+    "Held",
+    "Invalid",
+    "Lost",
+    "NotFound",
+    "Stopped",
+    "TaskFailed",
+    "TenureError",
+    "Unavailable",
+]

@@ -140,3 +140,6 @@ def _gap(row: Mapping[str, Any]) -> HistoryGap:
 
 #: The maximum number of tasks in one response.
 PAGE = 1000
+
+
+__all__ = ["History", "HistoryGap", "PastTask"]

@@ -74,3 +74,6 @@ def hook_of(view: Mapping[str, Any]) -> str | None:
     """Return the command or the kind of the hook of a job or a schedule."""
     hook = view.get("on_failure") or {}
     return hook.get("command") or hook.get("kind")
+
+
+__all__ = ["Failure", "Hook"]

@@ -84,3 +84,6 @@ def status_of(view: Mapping[str, Any]) -> JobStatus:
     durations = {"time_left": span_of(view.get("left_ms")), "keep": span_of(view["keep_ms"])}
     holds = {"is_paused": bool(view.get("is_paused")), "waits_for": tuple(view.get("waits_for", ()))}
     return record(JobStatus, view, **dates, **durations, **holds, on_failure=hook_of(view))
+
+
+__all__ = ["JobStatus", "JobTask"]

@@ -153,3 +153,6 @@ def claiming(
 
 def _release(guard: Guard) -> None:
     guard.release()
+
+
+__all__ = ["AsyncGuard", "AsyncSession"]

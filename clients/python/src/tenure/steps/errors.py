@@ -88,3 +88,6 @@ def pause_for_input(attempt: Attempt, error: Exception, *, is_from_code: bool = 
         pause = Suspended("", f"{error}; {remedy}")
         state.ending.note(pause)
         raise pause from error
+
+
+__all__ = ["ChildFailed", "StepAborted", "StepFailed", "Suspended"]

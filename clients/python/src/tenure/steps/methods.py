@@ -422,3 +422,6 @@ class StepMethods(StepRunner):
     ) -> list[Any]:
         """The ``async`` variant of :meth:`map`."""
         return await self._workflow().map(name, kind, inputs, undo, options, is_async=True)
+
+
+__all__ = ["StepRunner"]

@@ -93,3 +93,6 @@ def step_of(view: Mapping[str, Any]) -> Step:
         is_resting=view.get("is_resting", False),
         children=children and record(StepChildren, children, waiting=children["pending"]),
     )
+
+
+__all__ = ["Step", "StepChildren"]
