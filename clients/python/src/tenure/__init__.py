@@ -18,9 +18,9 @@ from .batch.history import History, HistoryGap, PastTask
 from .batch.hooks import Failure, Hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, JobTask
-from .client import Client, Counter
+from .client import Client
 from .coordination.barriers import AsyncBarrier, AsyncPass, Barrier, Pass
-from .coordination.counters import AsyncCounter
+from .coordination.counters import AsyncCounter, Counter
 from .coordination.elections import AsyncElection, AsyncLeadership, Election, Leadership
 from .coordination.groups import AsyncGroup, AsyncMembership, Group, GroupChange, Membership
 from .coordination.guards import AsyncGuard, AsyncSession

@@ -472,4 +472,4 @@ ACTOR_REQUESTS = 64
 #: The number of long waits and transfers that one client has in flight. Further ones take turns with them.
 WAITS = 64
 
-__all__ = ["AsyncActor", "AsyncClient", "AsyncJob", "AsyncSchedules"]
+__all__ = ["AsyncActor", "AsyncClient", "AsyncSchedules"]

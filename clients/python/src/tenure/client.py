@@ -491,4 +491,4 @@ class Client:
         return self._http.send("GET", "/v1/members").json()["members"]
 
 
-__all__ = ["Client", "Counter", "Guard", "Session"]
+__all__ = ["Client"]

@@ -40,8 +40,7 @@ from ._forms.arguments import Parameters
 from ._forms.fields import check_options
 from ._forms.header import Header
 from ._forms.values import module_name
-from .attempts import Attempt, current
-from .errors import Fatal, NotJson, Stopped
+from .errors import Fatal, NotJson
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -178,14 +177,6 @@ class TaskFunction(Generic[P, R_co]):
     async def delay_async(self, /, *args: Any, **kwargs: Any) -> Task[Any]:
         """Submit a task like :meth:`delay`, without blocking the event loop."""
         return await self.with_args(*args, **kwargs).submit_async()
-
-    def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Return the input of a task for these arguments, as JSON data."""
-        return json.loads(self._parameters.write(args, kwargs).text)
-
-    def decode(self, payload: bytes) -> list[Any]:
-        """Return the positional arguments for the input of a task."""
-        return self._arguments(payload)[0]
 
     def _options(self) -> dict[str, Any]:
         return {**self._declared, "retries": self.retries, "timeout": self.timeout}
@@ -490,4 +481,4 @@ _DEFINED: dict[str, dict[tuple[str, str], _Origin]] = {}
 #: The origin of the first function that was submitted under its own name, by cluster and kind.
 _SUBMITTED: dict[tuple[tuple[str, ...], str], _Origin] = {}
 
-__all__ = ["Attempt", "Call", "Fatal", "Stopped", "TaskFunction", "current", "on_process_start", "task"]
+__all__ = ["Call", "TaskFunction", "on_process_start", "task"]

@@ -126,6 +126,6 @@ class Forms(unittest.TestCase):
         for seed in range(600):
             value, wanted = case = draw(seed, ALL)
             echo = tenure.task(name="echo")(echo_of(wanted, "echo"))
-            result = echo(*echo.decode(echo._parameters.write([value], {}).sent("echo")[0].encode()))
+            result = echo(*echo._arguments(echo._parameters.write([value], {}).sent("echo")[0].encode())[0])
             copy = read_result(echo, {"id": "t1", "state": "done", "output": dump_result(echo, result)})
             assert [described(copy)] == expected([case]), (seed, wanted)

@@ -20,7 +20,7 @@ with a checksum of the input, and this pair is the *seal*. That header also name
 name.
 
 Some inputs cannot take more white space. The bytes of an input identify a task of a job, and are part of the
-idempotency key of a child, so they must stay the same in every release. Other inputs would become too large. Such an
+idempotency key of a child, so they must stay as they are. Other inputs would become too large. Such an
 input has marks only if its JSON is ambiguous, and its claims are always in the header.
 """
 

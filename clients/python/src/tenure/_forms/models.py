@@ -8,7 +8,7 @@ sender uses the first of these three forms that can carry it:
 2. pydantic's JSON of the whole model, if Tenure cannot encode the type of a field, such as ``HttpUrl``. The receiver
    validates it again (:func:`json_of` and :func:`parsed`).
 3. pydantic's JSON for only those fields, and values for the others, if the second form would change the model, for
-   example by excluding a field (:func:`split_state_of` and :func:`parsed_fields`). Release 0.9.0 cannot read this form.
+   example by excluding a field (:func:`split_state_of` and :func:`parsed_fields`).
 
 If even the third form changes a field, as it does a ``SecretStr``, the application must register the field's type.
 

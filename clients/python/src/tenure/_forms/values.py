@@ -341,8 +341,7 @@ def _model_to_json(model: Any) -> dict[str, Any]:
             # Pydantic's JSON would change a field, for example mask a secret, so only the mixture is left.
             return _tagged("tenure:model-fields", [_sent_name(type(model)), *models.split_state_of(model, to_json)])
         name, set_fields = _sent_name(type(model)), models.set_fields_of(model)
-        # Release 0.9.0 unpacks the value into exactly two parts, the name and the text, so the set fields cannot be a
-        # third. They are a value of a dictionary instead: unpacking a dictionary yields only its two keys.
+        # Stored jobs fix this form: it iterates as the name and the text, with or without the set fields.
         return _tagged("tenure:model", {name: None, text: set_fields} if set_fields else [name, text])
 
 

@@ -112,7 +112,7 @@ def resolve(
     """Return the fields with the kind and the arguments of a task, and the options of its decorator.
 
     ``way`` is ``None`` if the call is only to be identified, and not sent. The input then has a form that is the same
-    in every release.
+    in every process.
     """
     if isinstance(call.kind, str):
         return _fields_by_name(call.kind, call, way), {}

@@ -171,7 +171,7 @@ def _input(task: str) -> bytes | None:
 def _envelope(path: str, payload: bytes) -> Envelope | None:
     """Return the envelope in a task's input, or ``None`` if the input has none or cannot be decoded."""
     try:
-        return envelope_in(function_of(path).decode(payload))
+        return envelope_in(function_of(path)._arguments(payload)[0])
     except Fatal:
         return None
 
