@@ -100,7 +100,7 @@ impl Files {
         answer.unwrap_or_else(StoredAnswer::Unavailable)
     }
 
-    /// Forwards a request to the named node, in the encoding that all releases understand.
+    /// Forwards a request to the named node.
     async fn forward(&self, named: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
         let FilePeer { name, link, .. } = self.named_peer(named)?;
         let exchange = self.peers.exchange.as_ref().ok_or_else(|| format!("its node {name} does not answer"))?;
