@@ -180,10 +180,6 @@ class MockCluster:
         if verb in ("undo", "log", "wait"):
             task.setdefault(verb, []).append(body)
             return 200, {}
-        if verb == "release":
-            task.update(state="pending", worker=None)
-            self.changed.notify_all()
-            return 200, {"state": "pending"}
         task.update(body, results=task["results"] + 1)
         may_retry = verb == "fail" and body["retry"] and task["attempts"] <= task.get("retries", 3)
         task["state"] = "done" if verb == "complete" else "pending" if may_retry else "failed"

@@ -147,6 +147,19 @@ class Executors(Cluster):
         client.submit("resize")
         assert cluster.user_agents == {f"tenure-python/{tenure.__version__}"}
 
+    def test_only_a_full_cluster_lets_a_submission_wait(self) -> None:
+        cluster, client = self.start()
+        refusals = [{"detail": "the cluster is full"}, {"reason": "cluster-full"}]
+
+        def fault(method: str, path: str) -> tuple[int, dict[str, Any]] | None:
+            return (507, {"code": "quota", **refusals.pop(0)}) if refusals and path.endswith(":batch") else None
+
+        cluster.fault = fault
+        self.work(cluster, double)
+        with tenure.Executor(client=client) as executor:
+            self.assertRaisesRegex(tenure.TenureError, "is full", executor.submit(double, 1).result, 20)
+            assert executor.submit(double, 2).result(20) == 4 and not refusals
+
     def test_what_is_no_task_or_has_no_json_form_is_refused_at_once(self) -> None:
         _, client = self.start()
         with tenure.Executor(client=client) as executor:

@@ -8,7 +8,7 @@ import unittest
 from real_cluster import RealCluster, shell
 
 import tenure.testing
-from tenure.batch.hooks import describe_hook
+from tenure._submission.describe import describe_hook
 
 
 @tenure.task(retries=7)
