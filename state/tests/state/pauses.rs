@@ -70,7 +70,7 @@ fn a_draining_kind_accepts_no_new_tasks_and_finishes_the_others() {
 
 #[test]
 fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
-    let mut world = World::new();
+    let mut world = World::at(Version::V3);
     let (timing, task) = (Timing::Every(Duration::from_secs(60)), TaskSpec::new("a", ""));
     let schedule = Box::new(Schedule {
         timing,

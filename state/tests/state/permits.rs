@@ -1,4 +1,5 @@
-//! Tests of limits by name: which tasks may run, in which order, and that none is forgotten in line.
+//! Tests of limits by name: which tasks may run, in which order, and that none is forgotten in line. The tests at
+//! version 3 check the rules of old logs; `life/turns` and `life/standby` have the present ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +9,13 @@ use state::coverage::sized;
 use state::types::Fence;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Returns a state whose worker runs the kind `a`. A task gets permits only if a worker can run it.
+fn served() -> World {
+    let mut world = World::new();
+    world.worker = world.offer(1, &["a"]);
+    world
+}
 
 fn limits(names: &[&str], one_per: Option<&str>) -> TaskLimits {
     TaskLimits { names: names.iter().copied().map(str::to_owned).collect(), one_per: one_per.map(str::to_owned) }
@@ -70,14 +78,14 @@ fn view(world: &World, name: &str) -> LimitView {
 
 #[test]
 fn so_many_tasks_run_at_once_and_the_next_follows_in_the_same_entry() {
-    let mut world = World::with_worker();
+    let mut world = served();
     set(&mut world, "ceph", at_once(2));
     let [one, two, three] = [0; 3].map(|_| limited(&mut world, &["ceph"], None));
     assert_eq!(ready(&world), [one, two].into());
     assert!(matches!(world.assign_raw(three, 1, world.worker), Answer::Refused(Refused::Conflict { .. })));
     let fence = world.assign(one, 1);
     let wait = world.details(three).limit_wait.unwrap();
-    assert_eq!((wait.limits[0].taken, wait.limits[0].waiting), (2, 1));
+    assert_eq!((wait.limits[0].taken, wait.limits[0].waiting), (1, 2));
     world.finish(one, fence, done("out"));
     assert!(world.changes.contains(&ClusterChange::Due(three)));
     assert_eq!(ready(&world), [two, three].into());
@@ -86,7 +94,7 @@ fn so_many_tasks_run_at_once_and_the_next_follows_in_the_same_entry() {
 
 #[test]
 fn the_highest_priority_comes_first_then_the_oldest() {
-    let mut world = World::with_worker();
+    let mut world = served();
     set(&mut world, "ceph", at_once(1));
     let mut submit = |priority| {
         let plan = TaskPlan { limits: limits(&["ceph"], None), ..TaskPlan::default() };
@@ -101,7 +109,7 @@ fn the_highest_priority_comes_first_then_the_oldest() {
 
 #[test]
 fn an_urgent_task_takes_the_permit_of_one_that_still_waits_for_a_worker() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     set(&mut world, "ceph", at_once(1));
     for limits in [limits(&["ceph"], None), limits(&[], Some("customer-17"))] {
         let mut submit = |priority| {
@@ -129,7 +137,7 @@ fn an_urgent_task_takes_the_permit_of_one_that_still_waits_for_a_worker() {
 
 #[test]
 fn a_paused_kind_leaves_its_permits_to_others() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     set(&mut world, "ceph", at_once(1));
     let plan = TaskPlan { limits: limits(&["ceph"], Some("customer-17")), ..TaskPlan::default() };
     let [first, second, other] = ["a", "a", "b"]
@@ -152,7 +160,7 @@ fn a_paused_kind_leaves_its_permits_to_others() {
 
 #[test]
 fn a_pause_of_very_many_tasks_takes_several_steps() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     let plan = TaskPlan { limits: limits(&["unset"], None), ..TaskPlan::default() };
     let count = bounds::MAX_EXPIRED_PER_COMMAND + 10;
     let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
@@ -174,7 +182,7 @@ fn a_pause_of_very_many_tasks_takes_several_steps() {
 
 #[test]
 fn one_task_runs_for_each_key_and_holds_up_no_other() {
-    let mut world = World::with_worker();
+    let mut world = served();
     set(&mut world, "ceph", at_once(2));
     let [first, second] = [0; 2].map(|_| limited(&mut world, &["ceph"], Some("customer-17")));
     let other = limited(&mut world, &["ceph"], Some("customer-18"));
@@ -188,7 +196,7 @@ fn one_task_runs_for_each_key_and_holds_up_no_other() {
 
 #[test]
 fn a_task_takes_all_permits_or_none_and_is_not_overtaken() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     ["disk", "net"].into_iter().for_each(|name| set(&mut world, name, at_once(1)));
     let disk = limited(&mut world, &["disk"], None);
     let both = limited(&mut world, &["disk", "net"], None);
@@ -202,7 +210,7 @@ fn a_task_takes_all_permits_or_none_and_is_not_overtaken() {
 
 #[test]
 fn a_retry_lines_up_again_and_lets_others_pass_meanwhile() {
-    let mut world = World::with_worker();
+    let mut world = served();
     set(&mut world, "ceph", at_once(1));
     let [failing, other] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
     let fence = world.assign(failing, 1);
@@ -222,7 +230,7 @@ fn a_retry_lines_up_again_and_lets_others_pass_meanwhile() {
 
 #[test]
 fn a_rate_counts_starts_and_not_permits() {
-    let mut world = World::with_worker();
+    let mut world = served();
     set(&mut world, "mailer", per_minute(2));
     let tasks: Vec<TaskId> = (0..5).map(|_| limited(&mut world, &["mailer"], None)).collect();
     // Without a worker, no more tasks get a permit, however much time passes. Otherwise all would start together.
@@ -239,7 +247,7 @@ fn a_rate_counts_starts_and_not_permits() {
 
 #[test]
 fn a_limit_counts_from_the_moment_it_is_set_and_stops_nothing() {
-    let mut world = World::with_worker();
+    let mut world = served();
     let [one, two] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
     assert_eq!((ready(&world), view(&world, "ceph").limit), ([one, two].into(), None));
     world.assign(one, 1);
@@ -256,7 +264,7 @@ fn a_limit_counts_from_the_moment_it_is_set_and_stops_nothing() {
 
 #[test]
 fn a_task_lines_up_when_its_plan_is_fulfilled() {
-    let mut world = World::with_worker();
+    let mut world = served();
     set(&mut world, "ceph", at_once(1));
     let plan = TaskPlan { start: Some(When::In(SECOND)), limits: limits(&["ceph"], None), ..TaskPlan::default() };
     let late = submit(&mut world, TaskSpec::new("a", ""), plan);
@@ -270,7 +278,7 @@ fn a_task_lines_up_when_its_plan_is_fulfilled() {
 
 #[test]
 fn a_dead_task_keeps_the_names_of_its_limits_for_a_replay() {
-    let mut world = World::with_worker();
+    let mut world = served();
     let [dead, success] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
     for (task, outcome) in [(dead, failed("no", false)), (success, done("out"))] {
         let fence = world.assign(task, 1);
@@ -323,7 +331,7 @@ const AT_ONCE: [(&str, usize); 3] = [("one", 1), ("two", 2), ("rate", 3)];
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let mut world = World::with_worker();
+        let mut world = World::with_worker_at(Version::V3);
         for (name, count) in AT_ONCE {
             let rate = (name == "rate").then_some(Rate { starts: 4, per: 10 * SECOND });
             set(&mut world, name, Limit { at_once: Some(count as u32), rate });

@@ -385,7 +385,7 @@ fn opening_the_same_run_again_changes_only_what_it_says_of_itself() {
     let mut world = World::with_worker();
     let task = world.submit(TaskSpec::new("a", ""));
     let fence = world.assign(task, 1);
-    let offer = WorkerOffer { slots: 9, ..WorkerOffer::default() };
+    let offer = WorkerOffer { slots: 9, ..newest_offer().into() };
     let ttl = Duration::from_secs(3);
     let again =
         MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: offer.clone().into(), ttl };

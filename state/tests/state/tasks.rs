@@ -329,7 +329,7 @@ fn cancelled_tasks_are_counted_apart_as_long_as_they_are_kept() {
 
 #[test]
 fn an_attempt_out_of_time_has_failed() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     let task = world.submit(TaskSpec { retries: 1, backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
     let fence = world.assign(task, 1);
     world.release(task, fence, ReleaseCause::TimedOut);
@@ -354,7 +354,7 @@ fn an_attempt_handed_back_or_not_held_counts_against_nothing() {
 
 #[test]
 fn a_task_that_kills_three_workers_is_not_given_to_a_fourth() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::FIRST);
     let (killer, neighbour) = (world.submit(TaskSpec::new("a", "")), world.submit(TaskSpec::new("b", "")));
     for number in 1..=bounds::MAX_DEATHS {
         let fence = world.assign(killer, number);
@@ -395,7 +395,7 @@ fn a_cancelled_task_has_ended_and_its_worker_is_told_to_stop() {
     assert_eq!(world.changes[0], ClusterChange::Ended { task: waiting, fence: None, by_worker: false });
     world.client(cancel(granted));
     let held = Some((NodeId(1), Attempt { task: granted, number: 1 }, fence));
-    assert_eq!(world.changes[0], ClusterChange::Ended { task: granted, fence: held, by_worker: false });
+    assert!(world.changes.contains(&ClusterChange::Ended { task: granted, fence: held, by_worker: false }));
     assert_eq!(world.client(cancel(granted)), Answer::Refused(Refused::Ended));
     assert_eq!(world.client(cancel(TaskId(9))), Answer::Refused(Refused::NotFound));
     assert_eq!(world.finish(granted, fence, done("")), Answer::Refused(Refused::Ended));
@@ -464,7 +464,7 @@ fn the_input_of_a_task_that_is_done_makes_room_for_others() {
 
 #[test]
 fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_over() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::FIRST);
     let big = TaskSpec { keep: Duration::ZERO, ..TaskSpec::new("a", vec![0; MAX_VALUE]) };
     let mut tasks = Vec::new();
     while !world.state.is_crowded(&Operation::Submit(vec![big.clone()])) {

@@ -113,7 +113,7 @@ fn every_end_without_a_result_is_undone() {
         ("the session of its worker ended", |world, _, _| world.worker = world.open(1, 2)),
     ];
     for (name, end) in ends {
-        let mut world = World::with_worker();
+        let mut world = World::with_worker_at(Version::V3);
         let (task, fence) = charged(&mut world, TaskSpec::new("a", ""));
         end(&mut world, task, fence);
         let is_cancelled = matches!(world.view(task).state, TaskState::Cancelled { .. });
@@ -129,7 +129,7 @@ fn every_end_without_a_result_is_undone() {
 
 #[test]
 fn a_lost_task_that_runs_at_most_once_is_undone() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     let (task, fence) = charged(&mut world, once("a"));
     world.release(task, fence, ReleaseCause::NotHeld);
     assert!(matches!(world.view(task).state, TaskState::Lost { .. }));
@@ -138,7 +138,7 @@ fn a_lost_task_that_runs_at_most_once_is_undone() {
 
 #[test]
 fn a_task_that_misses_its_deadline_is_undone() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     let plan = TaskPlan { deadline: Some(When::In(SECOND)), ..TaskPlan::default() };
     let plans = [(0, plan)].into();
     world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", "")], plans });
@@ -240,7 +240,7 @@ fn a_new_master_learns_when_the_next_attempt_may_follow() {
 
 #[test]
 fn a_task_under_a_limit_lines_up_again_when_its_attempt_is_undone() {
-    let mut world = World::with_worker();
+    let mut world = World::with_worker_at(Version::V3);
     let limit = Limit { at_once: Some(1), rate: None };
     world.client(Operation::Limit(LimitOperation::Set { name: "till".into(), limit }));
     let limits = TaskLimits { names: ["till".to_owned()].into(), one_per: None };

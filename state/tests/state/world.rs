@@ -116,12 +116,24 @@ impl World {
     }
 
     pub(super) fn open_raw(&mut self, node: u64, incarnation: u64) -> Answer {
+        // The nodes of the first version named no build.
+        let empty = if self.state.version() == Version::FIRST { Offer::default() } else { newest_offer() };
         self.master(MasterCommand::OpenNode {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
-            offer: Offer { label: format!("n{node}"), slots: 4, ..newest_offer() }.into(),
+            offer: Offer { label: format!("n{node}"), slots: 4, ..empty }.into(),
             ttl: Duration::from_secs(3),
         })
+    }
+
+    /// Opens or changes the session of a node that runs these kinds.
+    pub(super) fn offer(&mut self, node: u64, kinds: &[&str]) -> SessionId {
+        let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
+        let offer = Offer { label: format!("n{node}"), slots: 4, kinds, ..newest_offer() };
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
+        self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer: offer.into(), ttl })
+            .try_into()
+            .unwrap()
     }
 
     pub(super) fn submit(&mut self, spec: TaskSpec) -> TaskId {

@@ -162,7 +162,7 @@ fn a_grant_from_an_older_version_is_not_held_after_a_restoration() {
 
         world.state.succeed(NodeId(1), |last| last + LEAP);
         world.replace_client();
-        assert_eq!(world.state.version(), Version::V11);
+        assert_eq!(world.state.version(), Version::NEWEST);
         assert!(world.state.is_held(&regions().right(), fence), "others wait until the holder has certainly stopped");
         assert!(!is_held(&mut world, fence));
         world.assert_restorable();

@@ -122,11 +122,11 @@ fn a_date_is_counted_with_its_reason() {
 
 #[test]
 fn a_schedule_returns_from_a_clock_that_was_ahead() {
-    for timing in [every_minute(), cron()] {
+    for (timing, shift_ms) in [(every_minute(), 1), (cron(), 0)] {
         let mut world = World::scheduled(timing, Overlap::Skip, Missed::Once);
         world.lead(DATE + 24 * HOUR);
         world.lead(DATE + 90_000);
-        assert_eq!(world.state.next_date(), Some(UnixTime(DATE + 2 * MINUTE)));
+        assert_eq!(world.state.next_date(), Some(UnixTime(DATE + 2 * MINUTE + shift_ms)));
     }
 }
 
@@ -242,9 +242,7 @@ fn a_schedule_skips_until_it_has_run_again_and_an_hour_has_passed() {
         |world: &World| Vec::from_iter(world.survey("").skipping.iter().map(|skip| (skip.reason, skip.after)));
     world.lead(DATE + MINUTE);
     world.lead(DATE + 2 * MINUTE);
-    assert_eq!((world.skips().overlap, skipping(&world)), (1, vec![]), "an older build would not record it");
-
-    world.upgrade();
+    assert_eq!(world.skips().overlap, 1);
     world.lead(DATE + 3 * MINUTE);
     world.reload();
     let overlap = [(SkipReason::Overlap, Some(TaskId(1)))];

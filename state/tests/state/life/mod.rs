@@ -44,18 +44,6 @@ impl World {
         world
     }
 
-    /// Opens or changes the session of a node.
-    fn offer(&mut self, node: u64, kinds: &[&str]) -> SessionId {
-        let labels =
-            [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "1".into() }.to_label())].into();
-        let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
-        let offer = Offer { label: format!("n{node}"), slots: 4, kinds, labels };
-        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
-        self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer: offer.into(), ttl })
-            .try_into()
-            .unwrap()
-    }
-
     fn upgrade(&mut self) {
         self.raise_to(Version::NEWEST);
     }

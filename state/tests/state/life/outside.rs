@@ -5,7 +5,12 @@ use super::*;
 const WORKER: NodeId = NodeId(77);
 
 fn open(world: &mut World, worker: NodeId, moves: u64, via: u64) -> Answer {
-    let offer = Offer { label: "mailer".into(), slots: 2, kinds: ["mail".to_owned()].into(), ..Offer::default() };
+    open_with_build(world, (worker, moves, via), newest_offer())
+}
+
+/// Opens a session whose offer names the build of `empty`.
+fn open_with_build(world: &mut World, (worker, moves, via): (NodeId, u64, u64), empty: Offer) -> Answer {
+    let offer = Offer { label: "mailer".into(), slots: 2, kinds: ["mail".to_owned()].into(), ..empty };
     let outside = Box::new(Outside { via: NodeId(via), program: Program::default() });
     let (moves, ttl) = (Incarnation(moves), Duration::from_secs(10));
     world.master(MasterCommand::OpenOutside { worker, moves, offer: offer.into(), ttl, outside })
@@ -106,7 +111,10 @@ fn v3_an_outside_worker_neither_begins_at_nor_moves_to_a_node_that_speaks_less()
     world.apply(Command::Raise { version: Version::V8 });
     let why = "the cluster has version 8, and this node's release 0.1.0 speaks only up to 1";
     for (worker, moves) in [(WORKER, 1), (NodeId(78), 0)] {
-        assert_eq!(open(&mut world, worker, moves, 2), Answer::Refused(Refused::Invalid(why.into())));
+        assert_eq!(
+            open_with_build(&mut world, (worker, moves, 2), Offer::default()),
+            Answer::Refused(Refused::Invalid(why.into()))
+        );
     }
     assert!(world.state.has_session(session));
 }

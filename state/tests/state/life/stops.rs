@@ -85,7 +85,7 @@ fn evidence_moves_a_task_at_once_only_if_it_has_no_permits() {
 
 #[test]
 fn ended_tasks_are_removed_except_dead_ones_and_their_replays() {
-    let mut world = World::dated();
+    let mut world = World::with_version(Version::V8);
     let end = |world: &mut World, spec, outcome| {
         let id = world.submit(spec);
         let fence = world.assign(id, 1);
