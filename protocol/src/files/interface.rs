@@ -151,7 +151,8 @@ pub enum Request {
     IsDiskShort,
     /// Asks if the disk has any output, log of a task, or task history: `Answer`.
     HasAnyData,
-    /// Lists the logs of tasks that are older than the retention of the history: `OldLogs`.
+    /// Lists the logs that are older than the retention of the history, or whose tasks have finished with a chosen
+    /// `keep`: `OldLogs`.
     ListOldLogs,
     /// Deletes the complete logs of these tasks, which only the node of an attempt has: `Done`.
     DeleteWholeLogs(Vec<TaskId>),
@@ -242,7 +243,7 @@ pub enum Request {
         /// The last id of the previous page.
         after: TaskId,
     },
-    /// Asks if the task history lists this task: `Answer`.
+    /// Asks if the task history lists this task, and without a chosen `keep`: `Answer`.
     IsInHistory(TaskId),
 }
 

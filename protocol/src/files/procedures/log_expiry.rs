@@ -1,5 +1,6 @@
-//! The expiry of task logs. A log is deleted when it is *old*, which means older than the retention of the task
-//! history, and the cluster has no record of its task. The records are read in pages, with a pause after each page.
+//! The expiry of task logs. A log is deleted when it is *old* and the cluster has no record of its task. It is old if
+//! it is older than the retention of the task history, or if its task has finished with a chosen `keep`. The records
+//! are read in pages, with a pause after each page.
 //!
 //! Besides the *whole log* of a task, a node may have a separate file with the last part of a failed attempt's log.
 //! That file also stays while the history lists its task, because the voters may retain their history for longer than

@@ -164,7 +164,8 @@ pub(in crate::replica) fn derive_events(
         record(fact);
     }
     let new_version = state.version();
-    if new_version > version {
+    // The versions below the floor are only steps of one entry, and no client sees them.
+    if new_version > version && new_version >= Version::FLOOR {
         let fact = Fact::rare("cluster.upgraded", format!("has version {new_version} from now on"));
         record(fact.subject("the cluster"));
     }

@@ -36,7 +36,8 @@ impl World {
     pub fn draw_backlog(&mut self, at: usize) -> Option<Call> {
         let load = self.options.backlog?;
         let Self { dice, history, check, time, options, .. } = self;
-        if !dice.happens(load.calls) {
+        // Before the first entry, the oracle knows no state with which it could compare the response to a stale read.
+        if check.oracle.rooms.is_empty() || !dice.happens(load.calls) {
             return None;
         }
         let (who, oracle) = ((at, *time), &check.oracle);

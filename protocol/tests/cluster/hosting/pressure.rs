@@ -189,7 +189,9 @@ impl Bank {
     fn join(&mut self, version: u32) {
         let session = self.register();
         if self.change(session, ShardAction::Join { count: 64, value: "".into(), version }) == Answer::Ok {
-            self.hosts.insert(session, (ActorHost::new(set_of(SetPurpose::Actors), session, version), version));
+            let mut host = ActorHost::new(set_of(SetPurpose::Actors), session, version);
+            self.orders.extend(host.take_orders().map(|order| (session, order)));
+            self.hosts.insert(session, (host, version));
         }
     }
 

@@ -62,11 +62,9 @@ impl World {
                 self.queue.add(self.time + MS, Happening::Leave { at, run });
                 self.queue.add(self.time + MS, Happening::Corrected);
             }
-            // Only scripts mix builds below the floor.
+            // Only scripts mix builds below the floor. The replica ignores all inputs until the script ends its process.
             Event::Fatal(why) if self.is_idle && self.options.old_log.is_some() && why.contains("earlier release") => {
                 self.seen.iter_mut().for_each(|seen| seen.push(super::Seen::Did(at, format!("stops: {why}"))));
-                let run = self.hosts[at].run;
-                self.queue.add(self.time, Happening::Leave { at, run });
             }
             Event::Fatal(why) => self.judge(Err(format!("I0 {} must stop: {why}", self.hosts[at].id))),
             Event::Violation(violation) => {

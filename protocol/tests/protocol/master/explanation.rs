@@ -42,6 +42,7 @@ fn a_retry_beside_an_idle_worker_says_until_when_it_avoids_it() {
     bench.settle();
     let fence = bench.grant(task).1.fence;
     bench.commit(&[Command::Master(MasterCommand::Release { task, fence, cause: ReleaseCause::TimedOut })]);
+    bench.commit(&[Command::Master(MasterCommand::Stopped { task, fence })]);
     let wait = bench.why(task);
     assert_eq!(reasons(&wait), [Some(Unfit::AVOIDED), Some(Unfit::SLOTS_TAKEN)]);
     assert_eq!(wait.holds[0].code, HoldCode::NOT_DUE);

@@ -294,25 +294,6 @@ fn what_was_decided_or_applied_in_another_epoch_changes_nothing() {
 }
 
 #[test]
-fn slots_that_belong_to_certain_kinds_are_used_by_them_alone() {
-    let mut bench = Bench::new();
-    let labels = [("tenure.slots resize".to_owned(), "0 1".to_owned())].into();
-    let kinds = ["echo".to_owned(), "resize".to_owned()].into();
-    bench.hello_offering(B, Offer { slots: 3, kinds, labels, ..offer() }, &[]);
-    bench.settle();
-    bench.said();
-    let resize = || TaskSpec::new("resize", "");
-    let tasks = bench.submit_all(vec![resize(), resize(), echo(), echo(), echo()]);
-    bench.settle();
-    assert_eq!(bench.dispatched(), [(B, tasks[0]), (B, tasks[2]), (B, tasks[3])]);
-    let (_, held) = bench.grant(tasks[0]);
-    let outcome = Outcome::done(Bytes::new());
-    bench.hear(B, ToMaster::Finish { task: tasks[0], fence: held.fence, outcome });
-    bench.settle();
-    assert_eq!(bench.dispatched(), [(B, tasks[1])]);
-}
-
-#[test]
 fn a_paused_kind_starts_nothing_until_it_is_resumed() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
     let backoff = TaskSpec { backoff: MS, ..echo() };

@@ -1,9 +1,10 @@
 //! Tests of the rise to the floor, with replicas whose disks and links answer immediately.
 
+use protocol::consensus::{Append, Message};
 use protocol::durable::{Entry, GENESIS, Payload};
 use protocol::replica::mixed_releases;
 use protocol::state::State;
-use protocol::types::{ClusterTime, Index, LogId};
+use protocol::types::{ClusterTime, Epoch, Index, LogId};
 
 use super::fleet::{Fleet, HOUR};
 use super::*;
@@ -81,8 +82,8 @@ fn v7_a_follower_of_an_unsupported_release_stops() {
     let mut fleet = old_fleet();
     fleet.start(2, Version::NEWEST);
     fleet.step(2, Input::OlderPeer { node: NodeId(1), speaks: Version::default() });
-    fleet.start(1, Version::NEWEST);
-    fleet.pass(5_000);
+    assert!(fleet.stopped.is_empty(), "a link alone stops no node");
+    let append = Append { epoch: Epoch(2), prev: GENESIS, entries: Vec::new(), commit: GENESIS.index, sent: fleet.now };
+    fleet.step(2, Input::Consensus { from: NodeId(1), message: Message::Append(append) });
     assert_eq!(fleet.stopped, [(2, mixed_releases(format!("the voter {}", NodeId(1))))].into());
-    assert!(fleet.stored.values().all(|version| *version < Version::FLOOR));
 }

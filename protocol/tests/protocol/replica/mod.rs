@@ -653,7 +653,8 @@ fn events_follow_from_the_log_and_a_client_can_wait_for_the_next_one() {
     };
     let names = |page: &EventPage| -> Vec<String> { page.events.iter().map(|event| event.name.clone()).collect() };
     let Some(Answer::Events(page)) = alone.ask(2, events(EventId::default(), true, "")) else { panic!("told") };
-    assert_eq!(names(&page), ["master.elected", "node.joined"], "a changed offer is no event");
+    let expected = ["master.elected", "cluster.upgraded", "cluster.upgraded", "node.joined"];
+    assert_eq!(names(&page), expected, "a changed offer is no event");
     assert_eq!((page.events[0].node, page.missing_up_to), (Some(NodeId(1)), None));
 
     let epoch = alone.replica.consensus().epoch();

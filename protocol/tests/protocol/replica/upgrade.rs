@@ -119,7 +119,7 @@ fn v1_an_old_node_without_a_session_blocks_the_rise_while_it_has_an_outside_work
     assert_eq!(upgrade(&mut fleet, &voters, NEW), NEW);
     let outside = Box::new(Outside { via: NodeId(4), program: Program::default() });
     let (worker, moves, leader) = (NodeId(77), Incarnation(0), fleet.leader());
-    let open = MasterCommand::OpenOutside { worker, moves, offer: Box::default(), ttl: HOUR, outside };
+    let open = MasterCommand::OpenOutside { worker, moves, offer: newest_offer().into(), ttl: HOUR, outside };
     let epoch = fleet.nodes[&leader].consensus().epoch();
     fleet.step(leader, Input::Propose { epoch, commands: vec![Command::Master(open)] });
     assert_eq!(upgrade(&mut fleet, &voters, NEXT), NEW);

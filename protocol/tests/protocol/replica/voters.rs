@@ -648,7 +648,7 @@ fn r22_a_log_without_room_refuses_clients_and_still_carries_what_keeps_nodes_ali
     let epoch = replica.consensus().epoch();
     for round in 0..4 {
         let before = replica.consensus().last().index;
-        let commands = vec![Command::Renew { sessions: vec![SessionId(1)] }];
+        let commands = vec![Command::Renew { sessions: Vec::from_iter(town.session) }];
         let mut effects = Effects::new();
         replica.step(town.now, Input::Propose { epoch, commands }, &mut effects);
         assert_eq!(replica.consensus().last().index, before.next(), "renewal {round} is an entry at once");

@@ -18,6 +18,7 @@ use protocol::state::{Command, Operation, Put, State};
 use protocol::types::{
     ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Revision, Seq, SessionId,
 };
+use protocol::version::Version;
 
 use crate::replica::default_config;
 
@@ -31,6 +32,8 @@ pub(super) struct Bench {
     notes: Vec<String>,
     now: Nanos,
     number: u64,
+    /// The session whose renewals fill the log.
+    session: SessionId,
 }
 
 impl Bench {
@@ -42,7 +45,7 @@ impl Bench {
         };
         let replica = Replica::new(config, disk.clone(), Nanos(1));
         let (works, sent, masters, notes) = (VecDeque::new(), Vec::new(), Vec::new(), Vec::new());
-        Self { replica, disk, works, sent, masters, notes, now: Nanos(1), number: 0 }
+        Self { replica, disk, works, sent, masters, notes, now: Nanos(1), number: 0, session: SessionId(0) }
     }
 
     /// Creates a node that waits for others to found a cluster.
@@ -57,6 +60,8 @@ impl Bench {
             bench.pass(Duration::from_secs(1));
         }
         bench.request(RequestBody::Register { ttl: Duration::from_secs(600) });
+        // The id of a session is the revision that has opened it.
+        bench.session = bench.replica.state().revision().into();
         bench.works.clear();
         bench
     }
@@ -75,8 +80,10 @@ impl Bench {
         let epoch = Epoch(2);
         bench.hear(2, consensus::Message::PreVoteReply { epoch, granted: true });
         bench.hear(2, consensus::Message::VoteReply { epoch, granted: true });
-        bench.acknowledge(2);
-        bench.acknowledge(3);
+        // The followers acknowledge the first entry of the epoch, and then the rise.
+        for follower in [2, 3, 2, 3] {
+            bench.acknowledge(follower);
+        }
         bench
     }
 
@@ -166,7 +173,7 @@ impl Bench {
 
     /// Adds one entry to the log.
     fn write(&mut self) {
-        self.request(RequestBody::Renew { sessions: vec![SessionId(1)], heard: None });
+        self.request(RequestBody::Renew { sessions: vec![self.session], heard: None });
     }
 
     /// Lets this many entries trail a snapshot from here on, limited to this many bytes.
@@ -242,10 +249,11 @@ impl Bench {
     pub(super) fn append(&mut self, from: u64, epoch: u64, places: RangeInclusive<u64>) {
         let epoch = Epoch(epoch);
         let commit = Index(*places.end());
+        let rise = Payload::Commands(protocol::wire::encode(&raises(), usize::MAX).expect("a small entry").into());
         let entry = |index| Entry {
             id: LogId { epoch, index: Index(index) },
             time: ClusterTime(index),
-            payload: Payload::Noop,
+            payload: if index == GENESIS.index.0 + 1 { rise.clone() } else { Payload::Noop },
         };
         let append = Append { epoch, prev: GENESIS, entries: places.map(entry).collect(), commit, sent: Nanos(1) };
         self.hear(from, consensus::Message::Append(append));
@@ -291,11 +299,18 @@ pub(super) fn meta(epoch: u64, index: u64) -> SnapMeta {
     SnapMeta { last: LogId { epoch: Epoch(epoch), index: Index(index) }, time: ClusterTime(1000), conf }
 }
 
+/// Returns the commands that raise a new cluster to the newest version.
+fn raises() -> Vec<Command> {
+    (2..=Version::NEWEST.0).map(|next| Command::Raise { version: Version(next) }).collect()
+}
+
 /// Returns an image with at least this many chunks.
 pub(super) fn image(count: u8) -> Vec<Bytes> {
     let mut state = State::default();
-    let (mut changes, session) = (Vec::new(), SessionId(1));
+    let mut changes = Vec::new();
+    raises().iter().for_each(|raise| drop(state.apply(ClusterTime(1), raise, &mut changes)));
     state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(600) }, &mut changes);
+    let session = SessionId::from(state.revision());
     for seq in 1..=count {
         let value = Bytes::from(vec![seq; 200 * 1024]);
         let operation = Operation::Put(Put::new(format!("k{seq}"), value));
@@ -303,7 +318,7 @@ pub(super) fn image(count: u8) -> Vec<Bytes> {
         let command = Command::Client { session, seq, first_incomplete: Seq(1), operation };
         state.apply(ClusterTime(1), &command, &mut changes);
     }
-    assert!(state.revision() > Revision(count.into()), "all of them are there");
+    assert!(state.revision() > Revision(session.0 + u64::from(count) - 1), "all of them are there");
     state.image().collect()
 }
 
