@@ -22,8 +22,10 @@ mod faults;
 mod files;
 mod keys;
 mod loads {
-    mod floods;
-    mod slow_clients;
+    mod memory {
+        mod floods;
+        mod slow_clients;
+    }
 }
 mod stories;
 mod support;

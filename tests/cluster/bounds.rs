@@ -1,5 +1,5 @@
 //! Tests that a node returns memory to the system, and that a limit of open files leaves room for other requests beside
-//! streams. The tests of memory under a flood are in `tests/loads/floods.rs`.
+//! streams. The tests of memory under a flood are in `tests/loads/memory/floods.rs`.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

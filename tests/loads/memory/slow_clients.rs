@@ -3,7 +3,7 @@
 //! They take much memory and many file descriptors, so they run with the other loads:
 //!
 //! ```sh
-//! cargo test --test processes loads::slow_clients -- --ignored --nocapture
+//! cargo test --test processes loads::memory::slow_clients -- --ignored --nocapture
 //! ```
 
 use std::io::{ErrorKind, Write as _};
