@@ -87,8 +87,6 @@ mod stored;
 mod stream;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tls_tests;
 mod users;
 
 /// Settings of the links.

@@ -7,6 +7,7 @@ mod exchanges;
 #[cfg(target_os = "linux")]
 mod forgotten;
 mod other_process;
+mod tls;
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -12,7 +12,7 @@ use security::{CertificateName, KeyPair, KeyringFiles, Secret, token_hash, worke
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use super::*;
+use super::super::*;
 use crate::links::LinkEvent;
 use crate::links::tests::{down, identity, message, until, up};
 
@@ -35,7 +35,7 @@ fn keyring(cluster: &str, secret: PathBuf) -> Arc<Keyring> {
 async fn start(identity: LinkIdentity, tls: Option<Arc<Tls>>) -> Node {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let config = Config { identity, listen, advertise: None, secret: None, tls, insecure: false };
-    super::start(config).await.expect("loopback can be listened on")
+    super::super::start(config).await.expect("loopback can be listened on")
 }
 
 /// Starts a node that encrypts.
