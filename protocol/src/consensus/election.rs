@@ -191,6 +191,19 @@ impl Consensus {
         if granted && !self.is_long_without_leader() {
             self.yield_to(from, last);
         }
+        if !granted && epoch == self.hard.epoch.next() {
+            self.repeat_vote_request(from, effects);
+        }
+    }
+
+    /// Asks a voter again that has timed out in this node's election. Its reply may have been lost, and an extended
+    /// election would otherwise keep the cluster without a leader for up to 18 E (E12).
+    fn repeat_vote_request(&self, voter: NodeId, effects: &mut Vec<Effect>) {
+        let has_replied = self.votes.iter().any(|(node, _)| *node == voter);
+        if self.role == Role::Candidate && !self.election_grace.is_zero() && !has_replied {
+            let message = Message::Vote { epoch: self.hard.epoch, last: self.log.last(), transfer: false };
+            effects.push(Effect::Send { to: voter, message, after: self.hard_pending() });
+        }
     }
 
     /// Gives a node whose pre-vote this node has granted a heartbeat interval to ask for votes (E11).
