@@ -82,7 +82,7 @@ impl Oracle {
             let skipped = view.skipped - old.skipped;
             if skipped != count(&skips) - count(old_skips)
                 || skipped > passed
-                || (view.next.0 - old.next.0) % span_ms > 0
+                || !(view.next.0 - old.next.0).is_multiple_of(span_ms)
             {
                 return Err(format!(
                     "D11 {name} went from {} to {} and skipped {skipped}: {skips:?}",

@@ -340,8 +340,7 @@ impl Ledger {
     }
 
     fn mailbox(&mut self, actor: &ActorId) -> &mut Mailbox {
-        let mailbox = self.actors.entry(actor.clone()).or_default();
-        mailbox
+        self.actors.entry(actor.clone()).or_default()
     }
 }
 

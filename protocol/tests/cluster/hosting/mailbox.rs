@@ -182,8 +182,6 @@ impl Mailbox {
             (message.keep, message.once) = (until.since(time), once);
             self.replaced.extend(self.results.remove_entry(&id));
             self.letters.push_back(Letter { origin, ..Letter::new(Some(id), message) });
-        } else if is_replayed {
-            self.letters.push_back(Letter::one_way(message.body, origin));
         }
     }
 

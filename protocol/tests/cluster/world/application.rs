@@ -62,9 +62,10 @@ impl World {
                 self.queue.add(self.time + MS, Happening::Leave { at, run });
                 self.queue.add(self.time + MS, Happening::Corrected);
             }
-            // Only scripts mix builds below the floor. The replica ignores all inputs until the script ends its process.
+            // Only scripts mix builds below the floor. The process stays down until the script starts it.
             Event::Fatal(why) if self.is_idle && self.options.old_log.is_some() && why.contains("earlier release") => {
                 self.seen.iter_mut().for_each(|seen| seen.push(super::Seen::Did(at, format!("stops: {why}"))));
+                self.crash(at);
             }
             Event::Fatal(why) => self.judge(Err(format!("I0 {} must stop: {why}", self.hosts[at].id))),
             Event::Violation(violation) => {

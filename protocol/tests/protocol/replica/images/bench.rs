@@ -136,8 +136,9 @@ impl Bench {
         }
     }
 
-    /// Removes the first piece of waiting work and returns it.
+    /// Removes the first piece of waiting work that has a response, and returns it.
     pub(super) fn postpone(&mut self) -> ImageWork {
+        self.works.retain(|work| !matches!(work, ImageWork::Version(_)));
         self.works.pop_front().expect("something waits")
     }
 
