@@ -2,7 +2,7 @@
 //!
 //! A packet has a header, then a count and that many members, and then broadcast *items*, each after its length. An
 //! item is a fact of our own that gossip spreads, such as the current master. foca calls `Codec`. The free functions
-//! `scan`, `with_members`, `header_and_items` and `compose` let the rest of this crate inspect, change and create
+//! `scan`, `with_members` and `compose` let the rest of this crate inspect, change and create
 //! packets.
 //!
 //! The encoding is written by hand for two reasons. A packet is a sequence of parts, and each must be read from the
@@ -123,24 +123,6 @@ pub(crate) fn with_members(mut packet: &[u8], members: &[Member<Identity>]) -> R
     let mut changed = compose(&header, members)?;
     changed.extend_from_slice(packet);
     Ok(changed)
-}
-
-/// Returns the encoded header of a packet, which is a packet itself, and its items.
-///
-/// # Errors
-///
-/// [`CodecError`] if the packet cannot be read.
-pub(crate) fn header_and_items(packet: &[u8]) -> Result<(&[u8], Vec<&[u8]>), CodecError> {
-    use foca::Codec as _;
-    let (mut rest, mut items) = (packet, Vec::new());
-    let message = Codec.decode_header(&mut rest)?.message;
-    let header = &packet[..packet.len() - rest.len()];
-    take_members(&message, &mut rest)?;
-    while !rest.is_empty() {
-        let len = usize::from(rest.try_get_u16()?);
-        items.push(rest.split_off(..len).ok_or(CodecError::Short)?);
-    }
-    Ok((header, items))
 }
 
 /// Returns a packet of foca without items.

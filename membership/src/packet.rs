@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! * A node sends no datagram longer than [`MAX_DATAGRAM`], and accepts none longer than [`MAX_ACCEPTED`].
+//! * A node neither sends nor accepts a datagram longer than [`MAX_DATAGRAM`].
 //! * Arbitrary bytes never cause a panic, and never an allocation that is larger than the datagram allows.
 
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub(crate) enum Message {
         items: Vec<Bytes>,
     },
     /// Begins a comparison of large tables. A receiver with another checksum answers with [`Message::Parts`]. If lost,
-    /// the next round repeats it. Releases before 0.8 drop it, and compare whole tables in their own rounds.
+    /// the next round repeats it.
     Digest {
         /// The checksum of all active members and of the master's epoch.
         sum: u32,
@@ -138,7 +138,7 @@ pub(crate) fn wrap_message(cluster: u64, message: &Message) -> Result<Vec<u8>, W
 ///
 /// [`DropReason`], which the caller counts.
 pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<OpenedDatagram<'_>, DropReason> {
-    if datagram.len() > MAX_ACCEPTED {
+    if datagram.len() > MAX_DATAGRAM {
         return Err(DropReason::Malformed);
     }
     let Some((envelope, body)) = datagram.split_first_chunk::<ENVELOPE>() else {
@@ -155,7 +155,7 @@ pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<OpenedDatagram<'_>, 
     }
     match *kind {
         GOSSIP => Ok(OpenedDatagram::Gossip(body)),
-        MESSAGE => wire::decode(body, MAX_ACCEPTED).map(OpenedDatagram::Message).map_err(|_| DropReason::Malformed),
+        MESSAGE => wire::decode(body, MAX_DATAGRAM).map(OpenedDatagram::Message).map_err(|_| DropReason::Malformed),
         _ => Err(DropReason::Malformed),
     }
 }
@@ -184,12 +184,9 @@ const MESSAGE: u8 = 1;
 /// Length of the envelope in bytes: magic, version, cluster, kind.
 const ENVELOPE: usize = 2 + 1 + 8 + 1;
 
-/// Maximum length of a sent datagram in bytes. With IPv6 and UDP headers it has 1,280, the least MTU of IPv6, which
+/// Maximum length of a datagram in bytes. With IPv6 and UDP headers it has 1,280, the least MTU of IPv6, which
 /// some VPNs use.
 pub(crate) const MAX_DATAGRAM: usize = 1232;
-
-/// Maximum length of a received datagram in bytes. Releases before 0.9 send datagrams of up to this length.
-const MAX_ACCEPTED: usize = 1400;
 
 /// Bytes that are reserved for the header and tag of an encrypted datagram.
 pub(crate) const SEAL_ROOM: usize = 48;
@@ -248,14 +245,6 @@ mod tests {
             damaged.truncate(rng.random_range(0..=damaged.len()));
             let _ = open(7, &damaged);
         }
-    }
-
-    #[test]
-    fn a_longer_message_of_an_earlier_release_is_accepted() {
-        let parts = Message::Parts { sums: vec![u32::MAX; 256], wants_reply: true };
-        let datagram = wrap(7, MESSAGE, &wire::encode(&parts, MAX_ACCEPTED).unwrap());
-        assert!(datagram.len() > MAX_DATAGRAM);
-        assert_eq!(open(7, &datagram), Ok(OpenedDatagram::Message(parts)));
     }
 
     #[test]

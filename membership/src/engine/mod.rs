@@ -338,9 +338,7 @@ impl Engine {
         // them instead.
         let (withheld_rows, rows_to_spread): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| is_congested && row.id().node != me);
-        if packet.len() > packet::MAX_BODY {
-            self.on_long_gossip(packet, rows_to_spread, accepts_reports);
-        } else if let Ok(packet) = codec::with_members(packet, &rows_to_spread) {
+        if let Ok(packet) = codec::with_members(packet, &rows_to_spread) {
             // The packet was rebuilt with only these rows. The handler of its items cannot ask foca how full the queue
             // is, so it is told in advance.
             self.broadcasts.lock().backlog = self.foca.custom_broadcast_backlog();
@@ -363,21 +361,6 @@ impl Engine {
             if self.is_confined() && !was_confined {
                 self.sync_soon(now);
             }
-        }
-    }
-
-    /// Passes a packet of a release before 0.9 to foca in parts, because foca accepts no more than it may send.
-    fn on_long_gossip(&mut self, packet: &[u8], rows: Vec<foca::Member<Identity>>, accepts_reports: bool) {
-        let Ok((header, items)) = codec::header_and_items(packet) else {
-            self.stats.malformed += 1;
-            return;
-        };
-        let outcome = self.foca.handle_data(header, &mut self.outbox);
-        self.count(outcome);
-        if accepts_reports {
-            let is_spread = true;
-            self.apply(rows, is_spread);
-            items.into_iter().for_each(|item| self.add_broadcast(item));
         }
     }
 

@@ -103,10 +103,6 @@ impl Engine {
         if self.is_large() {
             // An active member may have taken the address. It would answer every greeting with its whole table.
             self.send_digest(target, effects);
-            if self.seeds.contains(&target) {
-                // Releases before 0.8 drop a digest, and a seed that has restarted may know no other node.
-                self.send_entries(target, Vec::new(), /* wants_reply */ false, effects);
-            }
         } else {
             self.greet(target, effects);
         }

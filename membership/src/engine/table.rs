@@ -221,7 +221,7 @@ pub(super) fn part_of(node: NodeId) -> usize {
     (mix(node.0) >> PART_SHIFT) as usize
 }
 
-/// Number of parts of a table. Releases before 0.9 send a checksum for each.
+/// Number of parts of a table.
 pub(super) const PARTS: usize = 256;
 
 /// The part of a node is the highest bits of its hash. This shift removes the other bits.

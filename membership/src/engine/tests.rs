@@ -144,30 +144,6 @@ fn the_checksums_of_all_parts_fit_a_datagram() {
     assert!(wrap_message(1, &Message::Parts { sums: vec![u32::MAX; digest::SUMS_MAX], wants_reply: true }).is_ok());
 }
 
-#[test]
-fn a_full_packet_of_an_earlier_release_is_passed_on_in_smaller_ones() {
-    let (mut engine, mut effects) = (engine(1), GossipEffects::default());
-    let addr = SocketAddr::from(([127, 0, 0, 1], 5));
-    let name = |node| Identity { node: NodeId(node), incarnation: Incarnation(1), bump: 0, addr, link: addr };
-    let header = foca::Header { src: name(2), src_incarnation: 0, dst: *engine.me(), message: foca::Message::Ping(1) };
-    let rows: Vec<_> = (3..29).map(|node| foca::Member::alive(name(node))).collect();
-    let tags = broadcasts::encode_tags(&Tags::from([("label".into(), "x".repeat(crate::MAX_TAGS - 16))])).unwrap();
-    let item =
-        broadcasts::item(&Item::Tags { node: NodeId(2), incarnation: Incarnation(1), version: 1, tags }).unwrap();
-    let mut full = codec::compose(&header, &rows).unwrap();
-    full.extend_from_slice(&u16::try_from(item.len()).unwrap().to_be_bytes());
-    full.extend_from_slice(&item);
-    let bytes = wrap_gossip(packet::cluster_hash(CLUSTER), &full);
-    assert!(bytes.len() > packet::MAX_DATAGRAM);
-
-    engine.step(Nanos(1), Input::Datagram { from: addr, bytes: &bytes }, &mut effects);
-    assert_eq!(engine.view().members.len(), 27);
-    assert!(engine.view().members[&NodeId(2)].tags.contains_key("label"));
-    (0..20).for_each(|_| engine.gossip_now(Nanos(1), &mut effects));
-    assert!(effects.sends.iter().any(|(_, sent)| sent.windows(item.len()).any(|part| part == &item[..])));
-    assert!(effects.sends.iter().all(|(_, sent)| sent.len() + security::OVERHEAD <= 1_232));
-}
-
 fn check(before: &View, after: &View, replayed: &View) {
     assert!(after.version >= before.version && after.master >= before.master);
     assert!(!after.members.contains_key(&after.me.node), "a node is no member of its own view");
