@@ -5,19 +5,12 @@
 //! name themselves.
 
 use api::diagnostic::{Code, Diagnostic};
-use axum::extract::Request;
-use axum::http::header;
-use axum::response::{IntoResponse as _, Response};
+use axum::http::{HeaderMap, header};
 
-use super::server::entrance::NextLayer;
-
-/// Passes the request on, unless its client is too old.
-pub(super) async fn check(request: Box<Request>, next: impl NextLayer) -> Response {
-    let agent = request.headers().get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
-    match agent.and_then(refusal) {
-        Some(refusal) => refusal.into_response(),
-        None => next.run(request).await,
-    }
+/// Returns an error if the client that has sent these headers is too old.
+pub(super) fn check(headers: &HeaderMap) -> Result<(), Diagnostic> {
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
+    agent.and_then(refusal).map_or(Ok(()), Err)
 }
 
 fn refusal(agent: &str) -> Option<Diagnostic> {

@@ -16,12 +16,10 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use axum::body::{Body, Bytes, HttpBody as _};
-use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::entrance::NextLayer;
 use super::streams;
 
 /// The budget of a node. Each permit is one byte. Cheap to clone.
@@ -65,6 +63,22 @@ impl Budget {
         Ok(Bytes::from_owner(Charged { bytes, _permit: permit.map_err(|_| busy("response"))? }))
     }
 
+    /// Charges a response, or each of its parts if it is a stream.
+    pub(super) fn charge_response(&self, response: Response, is_read: bool) -> Response {
+        match response.body().size_hint().exact() {
+            Some(len) if len <= SMALL_RESPONSE as u64 => response,
+            Some(_) => self.charge_whole(response).unwrap_or_else(|why| why.maybe_applied(!is_read).into_response()),
+            None if response.extensions().get::<AlreadyCharged>().is_some() => response,
+            None => charge_parts(self.clone(), response),
+        }
+    }
+
+    fn charge_whole(&self, response: Response) -> Result<Response, Diagnostic> {
+        let (head, body) = response.into_parts();
+        let bytes = axum::body::to_bytes(body, usize::MAX).now_or_never().and_then(Result::ok);
+        Ok(Response::from_parts(head, self.charge(bytes.expect("a body of known size is in memory"))?.into()))
+    }
+
     /// Resolves when a client that has moved no byte since the first poll must give up its memory.
     pub(super) async fn stall_limit(self) {
         loop {
@@ -86,27 +100,6 @@ impl AsRef<[u8]> for Charged {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
-}
-
-/// Passes a request on, and charges its response to the budget.
-pub(super) async fn charge_response(budget: &Budget, request: Box<Request>, next: impl NextLayer) -> Response {
-    let is_read = request.method().is_safe();
-    let response = next.run(request).await;
-    match response.body().size_hint().exact() {
-        Some(len) if len <= SMALL_RESPONSE as u64 => response,
-        Some(_) => match Box::pin(charge_whole(budget, response)).await {
-            Ok(response) => response,
-            Err(why) => why.maybe_applied(!is_read).into_response(),
-        },
-        None if response.extensions().get::<AlreadyCharged>().is_some() => response,
-        None => charge_parts(budget.clone(), response),
-    }
-}
-
-async fn charge_whole(budget: &Budget, response: Response) -> Result<Response, Diagnostic> {
-    let (head, body) = response.into_parts();
-    let bytes = axum::body::to_bytes(body, usize::MAX).await.expect("a body of known size is in memory");
-    Ok(Response::from_parts(head, budget.charge(bytes)?.into()))
 }
 
 /// Returns a response whose stream ends at the first part for which there is no room.
@@ -153,8 +146,7 @@ const STALL: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
-    use axum::http::{Method, StatusCode, header};
-    use futures_util::FutureExt as _;
+    use axum::http::{StatusCode, header};
 
     use super::*;
 
@@ -162,11 +154,6 @@ mod tests {
 
     fn bytes(len: usize) -> Bytes {
         vec![0; len].into()
-    }
-
-    async fn respond(budget: &Budget, method: Method, response: Response) -> Response {
-        let request = Request::builder().method(method).body(Body::empty()).unwrap();
-        charge_response(budget, Box::new(request), async move |_| response).await
     }
 
     #[tokio::test]
@@ -180,16 +167,16 @@ mod tests {
         assert!(second.await.is_ok());
     }
 
-    #[tokio::test]
-    async fn a_response_keeps_its_bytes_until_it_is_sent_and_only_large_ones_are_refused() {
+    #[test]
+    fn a_response_keeps_its_bytes_until_it_is_sent_and_only_large_ones_are_refused() {
         let budget = Budget::default();
-        let status = async |method, len| respond(&budget, method, bytes(len).into_response()).await.status();
-        let unsent = respond(&budget, Method::GET, bytes(TOTAL).into_response()).await;
-        assert_eq!(status(Method::GET, SMALL_RESPONSE).await, StatusCode::OK);
-        assert_eq!(status(Method::GET, MIB).await, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(status(Method::POST, MIB).await, StatusCode::GATEWAY_TIMEOUT, "it may have been applied");
+        let respond = |len, is_read| budget.charge_response(bytes(len).into_response(), is_read);
+        let unsent = respond(TOTAL, true);
+        assert_eq!(respond(SMALL_RESPONSE, true).status(), StatusCode::OK);
+        assert_eq!(respond(MIB, true).status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(respond(MIB, false).status(), StatusCode::GATEWAY_TIMEOUT, "a write may have been applied");
         drop(unsent);
-        assert_eq!(status(Method::GET, MIB).await, StatusCode::OK);
+        assert_eq!(respond(MIB, true).status(), StatusCode::OK);
     }
 
     #[tokio::test]
@@ -199,7 +186,7 @@ mod tests {
         let received = async |kind: &'static str| {
             let parts = stream::iter(["first\n\n".into(), bytes(MIB), "third\n\n".into()]).map(Ok::<Bytes, !>);
             let response = ([(header::CONTENT_TYPE, kind)], Body::from_stream(parts)).into_response();
-            axum::body::to_bytes(respond(&budget, Method::GET, response).await.into_body(), MIB).await
+            axum::body::to_bytes(budget.charge_response(response, true).into_body(), MIB).await
         };
         let events = String::from_utf8(received("text/event-stream").await.unwrap().into()).unwrap();
         assert!(events.starts_with("first\n\nevent: problem\n") && !events.contains("third"), "{events}");

@@ -20,7 +20,7 @@ use protocol::state::RightKind;
 
 use super::auditing;
 use super::upload::Upload;
-use crate::http::HttpState;
+use crate::http::{HttpState, client_release};
 
 /// The targets of each path.
 pub(crate) struct HttpRouter(matchit::Router<Vec<RouteTarget>>);
@@ -71,6 +71,7 @@ impl HttpRouter {
     async fn call(&self, state: &HttpState, mut request: Box<Request>) -> Result<Response, Diagnostic> {
         let (headers, body) = (take(request.headers_mut()), take(request.body_mut()));
         let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
+        client_release::check(&headers)?;
         let found = self.0.at(path).map_err(|_| not_found(path))?;
         let Some(target) = found.value.iter().find(|target| target.serves(method)) else {
             return Ok(not_allowed(method, path, found.value));
