@@ -130,12 +130,16 @@ const GRAY: &[Bug] = &[
 
 /// Checks that each bug breaks its rule in its script.
 fn assert_scripts_find(bugs: &[(Bug, &str, &str)]) {
-    for &(bug, rule, script) in bugs {
+    let miss = |&(bug, rule, script): &(Bug, &str, &str)| {
         set(Some(bug));
-        let why = panic::catch_unwind(|| play(script)).expect_err(&format!("{bug:?} breaks an invariant"));
+        let Err(why) = panic::catch_unwind(|| play(script)) else {
+            return Some(format!("{bug:?} breaks no invariant"));
+        };
         let why = why.downcast::<String>().expect("a message");
-        assert!(why.contains(rule), "{bug:?}: {why}");
-    }
+        (!why.contains(rule)).then(|| format!("{bug:?} does not break {rule}: {why}"))
+    };
+    let misses = Vec::from_iter(bugs.iter().filter_map(miss));
+    assert!(misses.is_empty(), "{misses:#?}");
 }
 
 #[test]
