@@ -366,7 +366,7 @@ impl Host {
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
             let offer = self.voting.start(machines.replica.as_mut().expect("made above"), offer.into());
-            let (resources, gpu_ids) = offered(setup.has_resources, self.run);
+            let (resources, gpu_ids) = offered(setup.has_resources, self.run, 0);
             let offer = WorkerOffer { resources, ..offer };
             let config = worker::Config { node, incarnation, offer, gpu_ids, profile: setup.profile };
             machines.worker = Some(Workers::new(config, now));

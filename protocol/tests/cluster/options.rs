@@ -163,6 +163,8 @@ pub struct Options {
     pub has_prefetch: bool,
     /// True if workers offer resources, and tasks ask for them.
     pub has_resources: bool,
+    /// The number of further GPUs of each external worker.
+    pub spare_gpus: u64,
     /// True if nodes run commands, which run until they are stopped.
     pub has_commands: bool,
     /// True if the handlers of nodes return no effects, so that their results refill their slots (J12).
@@ -253,6 +255,7 @@ impl Options {
             has_policies: false,
             has_prefetch: false,
             has_resources: false,
+            spare_gpus: 0,
             has_commands: false,
             has_plain_results: false,
             zookeeper: None,

@@ -138,6 +138,7 @@ impl Stage {
             workflows: words.plain.contains(&"workflows").then_some(0),
             has_plain_results: words.plain.contains(&"plain-results"),
             has_resources: words.plain.contains(&"resources"),
+            spare_gpus: words.number("spare-gpus", 0),
             has_commands: words.plain.contains(&"commands"),
             has_archive: words.plain.contains(&"archive"),
             files: (words.plain.contains(&"files"))

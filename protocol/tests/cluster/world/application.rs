@@ -98,7 +98,7 @@ impl World {
     pub(super) fn begin_attempt(&mut self, at: usize, run: worker::RunOrder) {
         self.check_start(self.hosts[at].id, &run);
         let fence = run.grant.fence;
-        let offered = resources::offered(self.options.has_resources, self.hosts[at].run);
+        let offered = resources::offered(self.options.has_resources, self.hosts[at].run, 0);
         let (holder, verdict) = Holder::start(&run, self.hosts[at].holders.values(), offered);
         self.judge(verdict);
         self.hosts[at].holders.insert(fence, holder);

@@ -291,7 +291,7 @@ impl World {
         let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
         let offer = Offer { label: format!("p{index}"), slots: SLOTS, kinds, labels };
         let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
-        let (resources, gpu_ids) = offered(self.options.has_resources, address.moves.0);
+        let (resources, gpu_ids) = offered(self.options.has_resources, address.moves.0, self.options.spare_gpus);
         let offer = state::WorkerOffer { resources, ..offer.into() };
         let registration = Box::new(WorkerRegistration { program, offer, gpu_ids, moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
@@ -359,7 +359,8 @@ impl World {
         let run = relayed.run.clone();
         self.check_start(address.worker, &run);
         let others = self.programs[index].held.values().filter(|held| held.outcome.is_none()).map(|held| &held.holder);
-        let (holder, verdict) = Holder::start(&run, others, offered(self.options.has_resources, address.moves.0));
+        let (holder, verdict) =
+            Holder::start(&run, others, offered(self.options.has_resources, address.moves.0, self.options.spare_gpus));
         self.judge(verdict);
         let RunOrder { grant, options, .. } = run;
         if let Some(seen) = &mut self.seen {

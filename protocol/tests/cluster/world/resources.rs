@@ -74,11 +74,11 @@ impl World {
 }
 
 /// Returns the resources and the GPUs of a worker. They change with each restart of a node, and each move of a program.
-pub fn offered(has_resources: bool, changes: u64) -> (Resources, Vec<String>) {
+pub fn offered(has_resources: bool, changes: u64, spare_gpus: u64) -> (Resources, Vec<String>) {
     if !has_resources {
         return Default::default();
     }
-    let gpus = if changes.is_multiple_of(2) { 3 } else { 2 };
+    let gpus = spare_gpus + if changes.is_multiple_of(2) { 3 } else { 2 };
     let resources = [("cpus", 2 * gpus), ("memory", 4 * gpus), ("gpus", gpus), ("seats", 2)].into_iter().collect();
     (resources, (0..gpus).map(|number| format!("gpu{number}")).collect())
 }
