@@ -27,8 +27,8 @@ fn slow_uploads_wait_for_memory() {
 fn clients_that_do_not_read_lose_their_responses() {
     let cluster = node();
     cluster.put("report", &"x".repeat(VALUE)).expect("it fits");
-    let _readers = clients(&cluster, 300, &head("GET /v1/kv?prefix=report", ""));
-    check(&cluster, "300 clients that do not read");
+    let _readers = clients(&cluster, 600, &head("GET /v1/kv?prefix=report", ""));
+    check(&cluster, "600 clients that do not read");
     cluster.until("a large read succeeds", || cluster.get("report").is_some());
 }
 

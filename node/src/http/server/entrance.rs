@@ -11,7 +11,6 @@ use api::endpoint::is_text;
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
-use futures_util::FutureExt as _;
 
 use super::router::HttpRouter;
 use super::{panics, stale, streams, time_limit};
@@ -35,15 +34,11 @@ impl Entrance {
         let is_guarded = admission.exempt == Exempt::OwnUsers;
         let next = |request| router.answer(state, request);
         // Handles `?stale`, and refuses writes at a read-only node.
-        let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
+        let next = |request| stale::answer(state.node.read_only_since().is_some(), &state.budget, request, next);
         let next = |request| require_utf8(request, next);
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
-        // Checks the client's token, and charges the response to the budget of bytes.
-        let next = |request: Box<Request>| {
-            let is_read = request.method().is_safe();
-            let response = admission::admit(state, admission, request, next);
-            response.map(move |response| state.budget.charge_response(response, is_read))
-        };
+        // Checks the client's token.
+        let next = |request| admission::admit(state, admission, request, next);
         // Handles CORS for the web UI of other nodes.
         let next = |request| origins::share(state, is_guarded, request, next);
         // Refuses requests that a browser sends for another web site.

@@ -86,7 +86,8 @@ impl HttpRouter {
         let names = found.params.iter().map(|(_, name)| unescaped_text(name)).collect();
         let answer =
             (target.handler)(RoutedRequest { state: state.clone(), headers, kind: target.kind, names, query, body })?;
-        let mut response = answer.await?;
+        // The response is charged before any further wait, in which other requests could build theirs.
+        let mut response = state.budget.charge_response(answer.await?, method.is_safe());
         // A client may start a watch at the revision of a list of keys. A revision is valid only in its own cluster, so
         // the list carries the cluster's id.
         if method.is_safe()

@@ -19,6 +19,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::stream;
 use serde_json::value::RawValue;
 
+use super::budget::Budget;
 use super::entrance::NextLayer;
 
 /// Returns true if the node may respond from its own state.
@@ -34,7 +35,12 @@ pub(crate) fn is_requested_by(uri: &Uri) -> bool {
 
 /// Removes `stale` from the query of a read request, and marks the response. At a node that `is_read_only`, every read
 /// is treated like this, and every write is refused.
-pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: impl NextLayer) -> Response {
+pub(crate) async fn answer(
+    is_read_only: bool,
+    budget: &Budget,
+    mut request: Box<Request>,
+    next: impl NextLayer,
+) -> Response {
     // Only this function may set the header, not the client.
     request.headers_mut().remove(STALE);
     let is_read = request.method().is_safe();
@@ -53,7 +59,13 @@ pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: 
     }
     request.headers_mut().insert(STALE, HeaderValue::from_static("true"));
     let response = next.run(request).await;
-    if response.status().is_success() { Box::pin(marked(response)).await } else { response }
+    if !response.status().is_success() {
+        return response;
+    }
+    // Marking a document replaces its bytes, which then need a charge of their own.
+    let is_document = is_json(response.headers());
+    let response = Box::pin(marked(response)).await;
+    if is_document { budget.charge_response(response, is_read) } else { response }
 }
 
 /// Returns the URL without the parameter `stale`, and the parameter's value: true for `?stale`, and false for
@@ -70,7 +82,7 @@ fn without_flag(uri: &Uri) -> Option<(Uri, bool)> {
 pub(crate) async fn marked(response: Response) -> Response {
     let (mut head, body) = response.into_parts();
     head.headers.insert(STALE, HeaderValue::from_static("true"));
-    if head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
+    if !is_json(&head.headers) {
         return Response::from_parts(head, body);
     }
     head.headers.remove(header::CONTENT_LENGTH);
@@ -81,6 +93,10 @@ pub(crate) async fn marked(response: Response) -> Response {
         Err(error) => return Response::from_parts(head, Body::from_stream(stream::iter([Err::<Bytes, _>(error)]))),
     };
     Response::from_parts(head, with_field(&bytes).map_or_else(|_| Body::from(bytes), Body::from))
+}
+
+fn is_json(headers: &HeaderMap) -> bool {
+    headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json")
 }
 
 /// Adds the field `stale` to an object. The other values keep their text, so no number of an application is rounded.
