@@ -6,10 +6,13 @@
 use std::panic;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use protocol::mutants::Bug::*;
 use protocol::state::mutants::Bug::*;
+use protocol::state::{self, Command, ImageRestorer, Operation, TaskSpec};
 use protocol::version::Version;
+use protocol::{ClusterTime, Seq};
 
 use self::Bug::{Machine, State};
 use crate::gray;
@@ -53,8 +56,9 @@ fn every_deliberate_bug_is_found() {
     // Other tests find these bugs. `StaysOutbid` needs a founder that is outbid by a node that no longer exists. Random
     // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
     // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
-    // Sharded actors have a simulator of their own.
+    // Sharded actors have a simulator of their own, and no simulated node writes a snapshot below the floor.
     let elsewhere = [
+        State(WeighsByBuild),
         Machine(ReleasesRunningActors),
         Machine(AcceptsLateBatches),
         Machine(RepeatsLostBatches),
@@ -101,6 +105,26 @@ fn every_deliberate_bug_is_found() {
 #[test]
 fn every_deliberate_bug_of_a_rare_order_is_found() {
     assert_scripts_find(SCRIPTED);
+}
+
+#[test]
+fn every_deliberate_bug_of_an_old_snapshot_is_found() {
+    // An empty state has the first version.
+    let (mut old, mut changes) = (state::State::default(), Vec::new());
+    old.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(600) }, &mut changes);
+    let (session, operation) = (old.revision().into(), Operation::Submit(vec![TaskSpec::new("quick", "input")]));
+    old.apply(
+        ClusterTime(2),
+        &Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation },
+        &mut changes,
+    );
+    let is_restored = |bug| {
+        set(bug);
+        let mut restorer = ImageRestorer::default();
+        let restored = old.image().try_for_each(|chunk| restorer.take(&chunk)).and_then(|()| restorer.finish());
+        restored.is_ok_and(|restored| restored == old)
+    };
+    assert!(is_restored(None) && !is_restored(Some(State(WeighsByBuild))));
 }
 
 #[test]
