@@ -27,8 +27,8 @@ fn slow_uploads_wait_for_memory() {
 fn clients_that_do_not_read_lose_their_responses() {
     let cluster = node();
     cluster.put("report", &"x".repeat(VALUE)).expect("it fits");
-    let _readers = clients(&cluster, 600, &head("GET /v1/kv?prefix=report", ""));
-    check(&cluster, "600 clients that do not read");
+    let _readers = clients(&cluster, 300, &head("GET /v1/kv?prefix=report", ""));
+    check(&cluster, "300 clients that do not read");
     cluster.until("a large read succeeds", || cluster.get("report").is_some());
 }
 
@@ -79,8 +79,11 @@ fn check(cluster: &TestCluster, load: &str) {
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux says so");
     let peak_mib = peak.trim().trim_end_matches(" kB").parse::<u64>().expect("it is a number") / 1024;
     eprintln!("{load}: {peak_mib} MiB at the peak");
-    assert!(peak_mib < 512);
+    assert!(peak_mib < PEAK_MAX_MIB);
 }
+
+/// The limit of the node's memory. It is less than 300 values and an idle node take together.
+const PEAK_MAX_MIB: u64 = 320;
 
 /// The size of a value, in bytes.
 const VALUE: usize = 1_000_000;
