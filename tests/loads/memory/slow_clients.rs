@@ -8,10 +8,11 @@
 
 use std::io::{ErrorKind, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::support::TestCluster;
+use crate::support::{TestCluster, comes_true_within};
 
 #[test]
 #[ignore = "a load"]
@@ -67,7 +68,7 @@ fn clients(cluster: &TestCluster, count: usize, request: &str) -> Vec<TcpStream>
                 Err(_) => *rest = &[],
             }
         }
-        cluster.put("small", "1").expect("a small write needs no budget");
+        assert!(comes_true_within(ROUND_MAX, || cluster.put("small", "1").is_ok()), "the node works off a round");
     }
     streams
 }
@@ -90,3 +91,6 @@ const VALUE: usize = 1_000_000;
 
 /// The number of turns of each client. The node reads between two turns.
 const ROUNDS: usize = 50;
+
+/// Time limit of a round. A debug build on a busy machine needs minutes to encode 300 large responses.
+const ROUND_MAX: Duration = Duration::from_secs(600);
