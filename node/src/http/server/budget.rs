@@ -27,6 +27,8 @@ use super::streams;
 pub(crate) struct Budget {
     total: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
+    /// [`STALL`], or less in tests.
+    stall: Duration,
 }
 
 /// The bytes of one request body. They are returned when this is dropped.
@@ -82,7 +84,7 @@ impl Budget {
     /// Resolves when a client that has moved no byte since the first poll must give up its memory.
     pub(super) async fn stall_limit(self) {
         loop {
-            tokio::time::sleep(STALL).await;
+            tokio::time::sleep(self.stall).await;
             if self.total.available_permits().min(self.uploads.available_permits()) < NEARLY_EMPTY {
                 return;
             }
@@ -92,7 +94,7 @@ impl Budget {
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { total: Arc::new(Semaphore::new(TOTAL)), uploads: Arc::new(Semaphore::new(UPLOADS)) }
+        Self { total: Arc::new(Semaphore::new(TOTAL)), uploads: Arc::new(Semaphore::new(UPLOADS)), stall: STALL }
     }
 }
 
@@ -146,9 +148,14 @@ const STALL: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+
     use axum::http::{StatusCode, header};
+    use tokio::io::AsyncWriteExt as _;
 
     use super::*;
+    use crate::http::server::upload::Upload;
+    use crate::http::server::write_watch::WriteWatch;
 
     const MIB: usize = 1 << 20;
 
@@ -177,6 +184,36 @@ mod tests {
         assert_eq!(respond(MIB, false).status(), StatusCode::GATEWAY_TIMEOUT, "a write may have been applied");
         drop(unsent);
         assert_eq!(respond(MIB, true).status(), StatusCode::OK);
+    }
+
+    /// Returns the result of a stalled transfer, after checking that it continues until others need its memory.
+    async fn once_memory_is_scarce<T>(budget: &Budget, stalled: impl Future<Output = T>) -> T {
+        let mut stalled = Box::pin(stalled);
+        assert!(tokio::time::timeout(5 * budget.stall, &mut stalled).await.is_err(), "it ended without need");
+        let _others = budget.charge(bytes(TOTAL - NEARLY_EMPTY + 1)).unwrap();
+        stalled.await
+    }
+
+    fn with_short_stall() -> Budget {
+        Budget { stall: Duration::from_millis(10), ..Budget::default() }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_is_disconnected_when_others_need_memory() {
+        let budget = with_short_stall();
+        let (_client, server) = tokio::io::duplex(16);
+        let (mut stream, _) = WriteWatch::new(server, budget.clone());
+        let written = once_memory_is_scarce(&budget, stream.write_all(&[0; 17])).await;
+        assert_eq!(written.unwrap_err().kind(), ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_stalled_upload_is_refused_when_others_need_memory() {
+        let budget = with_short_stall();
+        let parts = stream::iter([Ok::<_, !>(bytes(MIB))]).chain(stream::pending());
+        let mut upload = Upload::new(&budget, "/v1/tasks");
+        let received = once_memory_is_scarce(&budget, upload.receive(Body::from_stream(parts))).await;
+        assert_eq!(received.unwrap_err().code, Code::Busy);
     }
 
     #[tokio::test]

@@ -25,7 +25,7 @@ pub(super) struct WriteWatch<S> {
     stream: S,
     is_flushed: Arc<AtomicBool>,
     budget: Budget,
-    /// The end of the node's patience, while the client accepts no bytes.
+    /// The time limit of a write, while the client accepts no bytes.
     stall: Option<BoxFuture<'static, ()>>,
 }
 
