@@ -99,7 +99,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
     }
 
     let response = ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response();
-    Ok(if has_master { response } else { stale::marked(response).await })
+    Ok(if has_master { response } else { stale::marked(response, &state.budget).await })
 }
 
 /// Replaces the lists in the statistics with the first entries that the request may see, if its token has a prefix.

@@ -59,13 +59,7 @@ pub(crate) async fn answer(
     }
     request.headers_mut().insert(STALE, HeaderValue::from_static("true"));
     let response = next.run(request).await;
-    if !response.status().is_success() {
-        return response;
-    }
-    // Marking a document replaces its bytes, which then need a charge of their own.
-    let is_document = is_json(response.headers());
-    let response = Box::pin(marked(response)).await;
-    if is_document { budget.charge_response(response, is_read) } else { response }
+    if response.status().is_success() { Box::pin(marked(response, budget)).await } else { response }
 }
 
 /// Returns the URL without the parameter `stale`, and the parameter's value: true for `?stale`, and false for
@@ -79,10 +73,10 @@ fn without_flag(uri: &Uri) -> Option<(Uri, bool)> {
 }
 
 /// Returns the response with the marks of a stale read.
-pub(crate) async fn marked(response: Response) -> Response {
+pub(crate) async fn marked(response: Response, budget: &Budget) -> Response {
     let (mut head, body) = response.into_parts();
     head.headers.insert(STALE, HeaderValue::from_static("true"));
-    if !is_json(&head.headers) {
+    if head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return Response::from_parts(head, body);
     }
     head.headers.remove(header::CONTENT_LENGTH);
@@ -92,11 +86,10 @@ pub(crate) async fn marked(response: Response) -> Response {
         // The response breaks off, as it would without the marks.
         Err(error) => return Response::from_parts(head, Body::from_stream(stream::iter([Err::<Bytes, _>(error)]))),
     };
-    Response::from_parts(head, with_field(&bytes).map_or_else(|_| Body::from(bytes), Body::from))
-}
-
-fn is_json(headers: &HeaderMap) -> bool {
-    headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json")
+    let Ok(document) = with_field(&bytes) else { return Response::from_parts(head, bytes.into()) };
+    // The new bytes take over the part of the budget that the old ones had.
+    drop(bytes);
+    budget.charge(document.into()).map(|bytes| Response::from_parts(head, Body::from(bytes))).into_response()
 }
 
 /// Adds the field `stale` to an object. The other values keep their text, so no number of an application is rounded.
