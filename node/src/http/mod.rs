@@ -167,7 +167,8 @@ impl HttpServer {
         // Serve the TCP listener.
         let Protection { https, admission } = protection;
         let (app, budget) = (router(state.clone(), admission.clone()), state.budget.clone());
-        let tcp = listening::serve(settings.listener, https, app, limits, budget.clone(), stopping.clone());
+        let users = (admission.exempt == Exempt::OwnUsers).then(platform::local_users::LocalUsers::open);
+        let tcp = listening::serve(settings.listener, https, users, app, limits, budget.clone(), stopping.clone());
 
         // Three background loops run beside the listeners. They keep the fields of the same names up to date.
         let masters = masters::watch(state.clone());

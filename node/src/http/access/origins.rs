@@ -5,10 +5,10 @@
 //!
 //! # Invariants
 //!
-//! * Only the exact HTTP addresses of nodes in this cluster are accepted. Where clients need no token, the module
-//!   `guard` has already refused the requests of other web sites.
-//! * Where clients need no token, web pages of other programs on this machine must not change anything. A browser sends
-//!   a simple `POST` without a preflight request, so such a request is refused.
+//! * Only the exact HTTP addresses of nodes in this cluster are accepted. Where the node trusts its own user, the
+//!   module `guard` has already refused the requests of other web sites.
+//! * Where the node trusts its own user, web pages of other programs on this machine must not change anything. A
+//!   browser sends a simple `POST` without a preflight request, so such a request is refused.
 //! * An accepted origin still needs a token where other clients need one. Browsers never add one automatically.
 
 use std::net::{IpAddr, SocketAddr};
@@ -27,7 +27,7 @@ use crate::http::HttpState;
 use crate::http::server::entrance::NextLayer;
 
 /// Responds to a browser's preflight request, and adds the CORS headers to responses for the web UI of other nodes.
-/// `is_guarded` is true for a listener that needs no token, and that checks the host and the origin instead.
+/// `is_guarded` is true for a listener that trusts the node's own user, and so checks the host and the origin.
 pub(crate) async fn share(
     state: &HttpState,
     is_guarded: bool,

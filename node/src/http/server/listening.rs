@@ -46,7 +46,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::errno::Errno;
-use platform::local_users::LocalUsers;
+use platform::local_users::{LocalUsers, PeerUser};
 use sdk::os::open_files;
 use security::HttpsServer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -101,10 +101,11 @@ impl ConnectionLimits {
 }
 
 /// Serves connections until `stop` is cancelled, and then lets responses in progress finish. Without `https`, it serves
-/// plain HTTP.
+/// plain HTTP. With `users`, it looks up the local user of each connection.
 pub(crate) async fn serve(
     listener: std::net::TcpListener,
     https: Option<Arc<HttpsServer>>,
+    users: Option<LocalUsers>,
     app: App,
     limits: ConnectionLimits,
     budget: Budget,
@@ -119,7 +120,8 @@ pub(crate) async fn serve(
         (Arc::new(Semaphore::new(limits.connections)), Arc::new(Semaphore::new(limits.reserve)));
     // Without encryption, all clients are on this machine, or the operator trusts the network.
     let newcomers_max = if https.is_some() { (limits.connections / 4).max(1) } else { usize::MAX };
-    let (newcomers, users) = (Newcomers::default(), LocalUsers::open());
+    let newcomers = Newcomers::default();
+    let user_of = |stream: &TcpStream| users.as_ref().map_or(PeerUser::Unknown, |users| users.caller(stream));
     let mut warnings = ThrottledWarning::default();
     let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, limits.connections)));
     let mut open_connections = OpenConnections { connections: JoinSet::new(), handshakes, budget, stop: stop.clone() };
@@ -132,7 +134,7 @@ pub(crate) async fn serve(
                 Ok((stream, from)) => {
                     // A newcomer is a connection that has sent no valid token yet. If its address has too many, or if
                     // all unrestricted connections are in use, it falls through to the reserve.
-                    let (connection, newcomer_count) = newcomers.add(from, users.caller(&stream));
+                    let (connection, newcomer_count) = newcomers.add(from, user_of(&stream));
                     if newcomer_count > newcomers_max {
                         let ip = from.ip();
                         warnings.log(&format!("{newcomer_count} HTTPS connections from {ip} have sent no valid token"));
@@ -176,7 +178,7 @@ pub(crate) async fn serve(
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
             let (Ok(stream), Ok(capacity)) = (stream, unrestricted_capacity.clone().try_acquire_owned()) else { break };
             let permit = ConnectionPermit { _capacity: capacity, head: limits.head, is_short: false };
-            let (connection, _) = newcomers.add(from, users.caller(&stream));
+            let (connection, _) = newcomers.add(from, user_of(&stream));
             open_connections.add(stream, connection, &app, permit);
         }
     }
@@ -410,7 +412,7 @@ mod tests {
                 Body::from_stream(parts)
             }),
         );
-        tokio::spawn(serve(listener, None, app.into(), bounds, Budget::default(), stop.clone()));
+        tokio::spawn(serve(listener, None, None, app.into(), bounds, Budget::default(), stop.clone()));
         (address, stop.drop_guard())
     }
 

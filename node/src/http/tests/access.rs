@@ -114,7 +114,7 @@ async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let address = listener.local_addr().unwrap().to_string();
     let app = router(state, ClientAdmission { tokens, exempt: Exempt::Everyone });
     let bounds = listening::ConnectionLimits::of_this_process();
-    tokio::spawn(listening::serve(listener, None, app, bounds, Budget::default(), stopping));
+    tokio::spawn(listening::serve(listener, None, None, app, bounds, Budget::default(), stopping));
     let cluster = Cluster::new([address.clone()]);
     let worker = json!({ "role": "worker", "ttl_ms": 600_000 });
     for (path, body) in [("/v1/tokens", json!({ "name": "a", "role": "observer" })), ("/v1/join-tokens", worker)] {
