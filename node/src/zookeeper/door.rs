@@ -33,6 +33,11 @@ impl PortAdmission {
     /// Returns the stream for the gateway, and the subject of the client's certificate. `None` if the client has
     /// disconnected without sending anything, as the probe of a load balancer does.
     pub(super) async fn open(&self, stream: TcpStream) -> io::Result<Option<(Box<dyn Stream>, Option<String>)>> {
+        let opened = tokio::time::timeout(HANDSHAKE, self.handshake(stream)).await;
+        opened.map_err(|_| io::Error::other("its handshake takes too long"))?
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<Option<(Box<dyn Stream>, Option<String>)>> {
         match self.local_users.as_ref().map(|users| users.caller(&stream)) {
             None | Some(PeerUser::Trusted) => {}
             Some(PeerUser::Unknown) if stream.peek(&mut [0]).await? == 0 => return Ok(None),
@@ -45,21 +50,16 @@ impl PortAdmission {
         // If this fails, the connection still works, but is slower.
         let _ = stream.set_nodelay(true);
         let Some(tls) = &self.tls else { return Ok(Some((Box::new(stream), None))) };
-        let handshake = async {
-            let mut first = [0];
-            match (stream.peek(&mut first).await?, first) {
-                (0, _) => Ok(None),
-                (_, [TLS_HANDSHAKE]) => {
-                    let (stream, subject) = tls.accept(self.node.as_ref(), stream).await?;
-                    Ok(Some((Box::new(stream) as Box<dyn Stream>, subject)))
-                }
-                _ if self.takes_plain => Ok(Some((Box::new(stream) as Box<dyn Stream>, None))),
-                _ => Err(io::Error::other("it does not speak TLS; `--zookeeper-tls optional` admits such clients")),
+        let mut first = [0];
+        match (stream.peek(&mut first).await?, first) {
+            (0, _) => Ok(None),
+            (_, [TLS_HANDSHAKE]) => {
+                let (stream, subject) = tls.accept(self.node.as_ref(), stream).await?;
+                Ok(Some((Box::new(stream), subject)))
             }
-        };
-        tokio::time::timeout(HANDSHAKE, handshake)
-            .await
-            .map_err(|_| io::Error::other("its handshake takes too long"))?
+            _ if self.takes_plain => Ok(Some((Box::new(stream), None))),
+            _ => Err(io::Error::other("it does not speak TLS; `--zookeeper-tls optional` admits such clients")),
+        }
     }
 }
 
