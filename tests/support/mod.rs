@@ -94,10 +94,7 @@ impl TestCluster {
 
     #[track_caller]
     fn ready_in(turn: Turn, change: impl FnOnce(&mut Settings)) -> Self {
-        let cluster =
-            Self::begin(turn, change, |runtime, settings| runtime.block_on(Processes::start(settings, TIMEOUT)));
-        assert!(cluster.wait(cluster.processes.upgraded(TIMEOUT)), "the version does not rise\n{}", cluster.logs());
-        cluster
+        Self::begin(turn, change, |runtime, settings| runtime.block_on(Processes::start(settings, TIMEOUT)))
     }
 
     #[track_caller]

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use api::cluster::status;
 use api::types::Status;
-use protocol::version::Version;
 use serde::de::DeserializeOwned;
 
 use crate::child::{Child, LINES_SHOWN};
@@ -152,23 +151,6 @@ impl Processes {
     /// Returns true if the application accepts connections at all its own ports. A plain node has none, and passes.
     async fn is_serving(&self, index: usize) -> bool {
         self.nodes[index].wiring.closed_port().await.is_none()
-    }
-
-    /// Waits until no node reports a cluster version that is older than the newest one of this program. Before that, a
-    /// new cluster refuses schedules, limits and workers over HTTP. Returns false if that takes longer than `timeout`,
-    /// for example because a node runs an older program.
-    pub async fn upgraded(&self, timeout: Duration) -> bool {
-        let begin = Instant::now();
-        for index in 0..self.nodes.len() {
-            let is_older = |status: Status| status.version.is_some_and(|version| version < Version::NEWEST.0);
-            while self.status(index).await.is_some_and(is_older) {
-                if begin.elapsed() >= timeout {
-                    return false;
-                }
-                tokio::time::sleep(POLL).await;
-            }
-        }
-        true
     }
 
     /// Fails if this node has ended, or if the wait for it has taken too long. Otherwise waits for a moment. If the

@@ -22,12 +22,9 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Starts the voters, and waits until the cluster has the newest version.
+    /// Starts the voters.
     pub(super) async fn start(secret: &Path) -> Result<Self, Diagnostic> {
         let rig = Rig::of_voters(secret).await?;
-        if !rig.own()?.upgraded(TIMEOUT).await {
-            return Err(Diagnostic::new(Code::Timeout, "the cluster did not reach the newest version"));
-        }
         let voters = Cluster::new(rig.own()?.https()).timeout(TIMEOUT);
         Ok(Self { rig, healthy: (0..NODES).collect(), voters })
     }
