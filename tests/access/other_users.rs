@@ -8,7 +8,7 @@ use std::process::Output;
 use nix::unistd::getuid;
 
 use crate::command_line::{err, out};
-use crate::support::{Running, TestCluster, command, skipped, tenure};
+use crate::support::{NOBODY, Running, TestCluster, command, skipped, tenure};
 
 #[test]
 fn another_user_needs_a_token_unless_the_node_is_insecure() {
@@ -102,7 +102,6 @@ fn token(cluster: &TestCluster, role: &str) -> String {
     out(&created)
 }
 
-const NOBODY: u32 = 65_534;
 const NEEDS_ROOT: &str = "only root can start processes of other users";
 
 /// A directory of contexts that every user can look for, and that does not exist.

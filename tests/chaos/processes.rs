@@ -11,7 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
 use tenure::testing::{Chaos, Fault, ProcessBuilder, ProcessCluster};
 
-use crate::support::{BINARY, Running, TIMEOUT, Turn, comes_true, put, runtime, skipped, write_script};
+use crate::support::{BINARY, NOBODY, Running, TIMEOUT, Turn, comes_true, put, runtime, skipped, write_script};
 
 fn nodes() -> ProcessBuilder {
     ProcessCluster::builder(BINARY).args(["node"])
@@ -186,7 +186,5 @@ fn a_test_needs_no_root() {
     assert_eq!(test.code(), Some(0));
     assert_all_end(&pids);
 }
-
-const NOBODY: u32 = 65_534;
 
 const TICK: Duration = Duration::from_millis(10);

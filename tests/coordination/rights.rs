@@ -19,7 +19,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
 
 use crate::command_line::{ask, err};
-use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command, skipped};
+use crate::support::{BINARY, NOBODY, Running, TIMEOUT, TestCluster, command, skipped};
 
 /// Starts `tenure` with these arguments.
 fn start(cluster: &TestCluster, args: &[&str]) -> Running {
@@ -383,6 +383,3 @@ fn pass(mut from: TcpStream, mut to: TcpStream, mut is_passed: impl FnMut(&str) 
     // One of them may be closed already.
     let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
 }
-
-/// The id of a user without any rights.
-const NOBODY: u32 = 65_534;

@@ -386,10 +386,22 @@ pub fn comes_true_within(limit: Duration, mut is_so: impl FnMut() -> bool) -> bo
     true
 }
 
+/// The id of a user without any rights.
+pub const NOBODY: u32 = 65_534;
+
 /// Returns the resident memory of a process, in KiB.
 pub fn resident(pid: u32) -> u64 {
+    memory(pid, "VmRSS:")
+}
+
+/// Returns the most memory that a process has had resident, in KiB.
+pub fn peak_resident(pid: u32) -> u64 {
+    memory(pid, "VmHWM:")
+}
+
+fn memory(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("Linux says so");
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux says so");
     line.trim().trim_end_matches(" kB").parse().expect("it is a number")
 }
 

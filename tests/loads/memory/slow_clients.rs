@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::support::{TestCluster, comes_true_within};
+use crate::support::{TestCluster, comes_true_within, peak_resident};
 
 #[test]
 #[ignore = "a load"]
@@ -75,10 +75,7 @@ fn clients(cluster: &TestCluster, count: usize, request: &str) -> Vec<TcpStream>
 
 fn check(cluster: &TestCluster, load: &str) {
     cluster.put("small", "2").expect("a small write needs no budget");
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.processes.pid(0).expect("it runs")));
-    let status = status.expect("it runs");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux says so");
-    let peak_mib = peak.trim().trim_end_matches(" kB").parse::<u64>().expect("it is a number") / 1024;
+    let peak_mib = peak_resident(cluster.processes.pid(0).expect("it runs")) / 1024;
     eprintln!("{load}: {peak_mib} MiB at the peak");
     assert!(peak_mib < PEAK_MAX_MIB);
 }
