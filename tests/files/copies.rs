@@ -59,11 +59,9 @@ fn the_files_of_a_worker_with_a_token_outlive_it_and_keep_their_permissions() {
     let machine = Machine { folder: folder.path().to_owned() };
     let mut worker = machine.start(&[&format!("--join-token={}", token.display())]);
 
-    // A graceful shutdown saves an output of any size.
-    let [large, ordinary] = [TOO_LARGE, ORDINARY].map(|count| Numbers::printed_at(&cluster, "w1", count));
+    let [large, ordinary] = [LARGE, ORDINARY].map(|count| Numbers::printed_at(&cluster, "w1", count));
     let copy = ordinary.file_at(&cluster, 0).expect("the copy precedes the result");
-    cluster.until("the large output is counted", || !cluster.problems(&ProblemCode::OneCopy).is_empty());
-    assert_eq!(large.file_at(&cluster, 0), None);
+    assert!(large.file_at(&cluster, 0).is_some(), "an output of any size is copied");
     worker.signal(Signal::SIGTERM);
     assert_eq!(worker.code(), Some(0));
     large.read(&cluster);
@@ -188,5 +186,5 @@ fn data(cluster: &TestCluster, index: usize) -> PathBuf {
 /// Number of lines of an output that needs a file, and travels in several parts.
 const ORDINARY: u32 = 200_000;
 
-/// Number of lines of an output above 16 MiB, which gets no copy while its node stays.
-const TOO_LARGE: u32 = 2_300_000;
+/// Number of lines of an output above 16 MiB.
+const LARGE: u32 = 2_300_000;

@@ -10,7 +10,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, lan, shell};
 
 #[test]
-fn a_drained_or_removed_node_hands_over_an_output_of_any_size() {
+fn a_drained_or_removed_node_hands_over_its_sole_output() {
     for [noun, verb] in [["worker", "drain"], ["node", "remove"]] {
         let mut cluster = TestCluster::start();
         let (task, holder) = sole_output(&cluster);
@@ -26,6 +26,7 @@ fn a_drained_or_removed_node_hands_over_an_output_of_any_size() {
 #[test]
 fn a_node_with_a_short_disk_hands_over_its_sole_output_and_keeps_it() {
     let cluster = TestCluster::start();
+    refuse_large_copies(&cluster, 3);
     let needs = [("name".to_owned(), "n1".to_owned())].into();
     let task = cluster.submit(NewTask { needs, queue: true, ..shell(&format!("head -c {LARGE} /dev/zero")) });
     cluster.ended(&task);
@@ -83,6 +84,7 @@ fn the_sole_output_of_an_ephemeral_worker_counts_after_a_crash_but_not_after_a_s
             lan(settings);
             settings.nodes = 1;
         });
+        refuse_large_copies(&cluster, 1);
         let (join, folder) = (format!("--join={}", cluster.processes.link(0)), cluster.processes.folder());
         let mut node = command(&["node", "--ephemeral", "--cluster=test", "--profile=lan", &join], folder);
         node.args(["--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--allow-exec", "--label=name=w1"]);
@@ -111,6 +113,7 @@ fn the_only_node_is_drained_with_a_warning() {
 
 /// Runs a command whose output gets no copy, and waits until all nodes say so. Returns the task and its node.
 fn sole_output(cluster: &TestCluster) -> (String, usize) {
+    refuse_large_copies(cluster, 3);
     let task = cluster.submit_script(&format!("head -c {LARGE} /dev/zero"));
     let name = cluster.ended(&task).history.into_iter().rev().find_map(|event| event.label).expect("it has run");
     let problem = format!("{name} has the only copy of 1 output");
@@ -126,5 +129,9 @@ fn has_copy(cluster: &TestCluster, index: usize, task: &str) -> bool {
     copies.into_iter().any(|file| file.file_name().to_string_lossy().starts_with(&format!("{task}-")))
 }
 
-/// The size of the smallest output that gets no copy without a store.
+/// Gives the first nodes disks on which an ordinary copy of [`LARGE`] bytes exceeds the quarter that copies may take.
+fn refuse_large_copies(cluster: &TestCluster, nodes: usize) {
+    (0..nodes).for_each(|index| cluster.set_disk(index, 64 << 20, 64 << 20));
+}
+
 const LARGE: usize = (16 << 20) + 1;

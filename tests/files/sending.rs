@@ -395,7 +395,7 @@ fn an_edited_source_outside_the_directory_is_named_and_not_touched() {
 #[test]
 fn a_line_runs_again_if_its_large_archive_or_saved_output_is_damaged() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "17000000\n")]));
-    // A node checks the hash only of a file that is small enough to have a copy.
+    // A node checks the hash only of a file of at most 16 MiB.
     for (kind, flags, script, name) in [
         ("returned", " --return big", "head -c $0 /dev/zero > big", "big"),
         ("stdout", "", "head -c $0 /dev/zero", "results/1.out"),

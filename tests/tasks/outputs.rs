@@ -23,7 +23,8 @@ async fn read(client: &Client, task: &str) -> Result<Vec<u8>, Error> {
 fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_record() {
     let mut cluster = TestCluster::start();
     let (folder, nodes) = (cluster.processes.folder().to_owned(), cluster.processes.https());
-    // Above 16 MiB, no voter takes a copy.
+    // No voter takes a copy, which would exceed a quarter of its disk.
+    (0..3).for_each(|index| cluster.set_disk(index, 64 << 20, 64 << 20));
     let expected: Vec<u8> = (0..4_250_000_u32).flat_map(u32::to_le_bytes).collect();
     fs::write(folder.join("source"), &expected).unwrap();
     let task = cluster.submit_script(&format!("cat '{}'", folder.join("source").display()));

@@ -29,7 +29,7 @@ use api::types::short;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use protocol::files::{BATCH, COPY_MAX, FileId, FileKind, FileLocation, FileRef, Input, Intent};
+use protocol::files::{BATCH, FileId, FileKind, FileLocation, FileRef, Input, Intent, LARGE_FILE};
 use protocol::{Attempt, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -223,8 +223,8 @@ impl Files {
         }
     }
 
-    /// Reads a part from this disk. For the first part, it verifies the file's hash, unless the file is too large to
-    /// have a copy.
+    /// Reads a part from this disk. For the first part, it verifies the file's hash, unless the file is so large
+    /// that the reader would wait too long.
     async fn read_disk(&self, id: FileId, offset: u64) -> ReadResult {
         let part = match self.on_disk(move |disk| disk.read(id, offset, PART_MAX)).await {
             Ok(part) => part,
@@ -237,7 +237,7 @@ impl Files {
         };
         if offset == 0
             && let Ok(Some(file)) = self.expected_file(id).await
-            && file.bytes <= COPY_MAX
+            && file.bytes <= LARGE_FILE
         {
             // `verify` reports damage to the machine, where `is_damaged` finds it below. So its result is not needed.
             let _ = self.verify(file).await;

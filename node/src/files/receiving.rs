@@ -6,7 +6,7 @@
 //! files this node has (`answer_have`).
 //!
 //! Both requests state an `Intent`: `Look` only counts copies, `Pair` makes the two nodes partners, and `Leave` comes
-//! from a node that hands over its files, which may then have any size. A caller with `is_member` knows the cluster's
+//! from a node that hands over its files, which then get more disk space. A caller with `is_member` knows the cluster's
 //! secret, and is trusted. Any other caller is a worker that has joined with a token.
 //!
 //! The state machine is the one in `protocol::files`. `self.machine()` gives direct access to it, `self.step` sends it
@@ -71,8 +71,8 @@ impl Files {
         intent: Intent,
         (offset, part): (u64, Bytes),
     ) -> Result<FileAnswer, String> {
-        // The state machine may refuse the file, for example because it is too large or this node is leaving.
-        self.machine().admit(self, file, intent)?;
+        // The state machine may refuse the file, for example because this node is leaving.
+        self.machine().admit(self, file)?;
         if !self.foreign_attempts(caller, &[file]).await?.is_empty() {
             return Err(format!("the attempt {} has not run on the sender", file.id.attempt));
         }

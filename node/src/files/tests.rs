@@ -7,7 +7,7 @@ use actors::links::cluster::FileQuestion;
 use bytes::Bytes;
 use protocol::Incarnation;
 use protocol::effects::Part;
-use protocol::files::{COPY_MAX, FileCaller, FileLocation, Intent, MaintenancePass, OutputDir, Request, Response};
+use protocol::files::{FileCaller, FileLocation, Intent, LARGE_FILE, MaintenancePass, OutputDir, Request, Response};
 use sdk::handler::task_logs::LogLimits;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -134,11 +134,11 @@ async fn a_leaving_node_is_no_partner_but_serves_readers() {
 }
 
 #[tokio::test]
-async fn a_large_file_is_taken_only_from_a_leaving_node() {
+async fn an_output_of_any_size_is_taken_but_no_overlong_log() {
     let (files, _, _data) = voter_with_copy().await;
-    let large = FileRef { bytes: COPY_MAX + 1, ..file("t8-1.stdout") };
-    assert!(matches!(files.answer(MEMBER, put(large, Intent::Pair)).await, FileAnswer::Refused(_)));
-    assert_eq!(files.answer(MEMBER, put(large, Intent::Leave)).await, FileAnswer::Taken);
+    let [output, log] = ["t8-1.stdout", "t8-1.log"].map(|name| FileRef { bytes: LARGE_FILE + 1, ..file(name) });
+    assert_eq!(files.answer(MEMBER, put(output, Intent::Pair)).await, FileAnswer::Taken);
+    assert!(matches!(files.answer(MEMBER, put(log, Intent::Leave)).await, FileAnswer::Refused(_)));
 }
 
 #[tokio::test]

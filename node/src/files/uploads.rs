@@ -91,7 +91,7 @@ impl Files {
         let began = Instant::now();
         loop {
             // `Intent::Leave` is meant for the files that a leaving node hands over. It is used here because it lets
-            // the disk accept a file of any size.
+            // the file exceed the share of the disk that copies may take.
             let part = part.clone();
             match self
                 .on_disk(move |disk| disk.receive(sender, file, Duration::ZERO, Intent::Leave, offset, &part))

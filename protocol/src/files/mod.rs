@@ -255,8 +255,8 @@ impl FileReplica {
     /// # Errors
     ///
     /// The reason for a refusal, as the sender shall read it.
-    pub fn admit(&self, environment: &dyn Environment, file: FileRef, intent: Intent) -> Result<(), String> {
-        procedures::admit(&self.knowledge, environment, file, intent)
+    pub fn admit(&self, environment: &dyn Environment, file: FileRef) -> Result<(), String> {
+        procedures::admit(&self.knowledge, environment, file)
     }
 
     /// Returns true if the driver must delete a file before it writes another copy of it. Only a file that is known to
@@ -350,9 +350,9 @@ impl FileReplica {
     }
 }
 
-/// Maximum length of an ordinary copy, in bytes. A voter takes a longer file only for the store, or from a leaving
-/// node.
-pub const COPY_MAX: u64 = 16 << 20;
+/// The length above which a file is large, in bytes. A node sends few large files at a time, and leaves the check of
+/// their hashes to their readers.
+pub const LARGE_FILE: u64 = 16 << 20;
 
 /// Maximum number of files in one request to another node.
 pub const BATCH: usize = 100;

@@ -49,15 +49,14 @@ impl FileRecords {
         Request::ReadRecords { tasks, uploads }
     }
 
-    /// Adds the record of a task, unless the task is archived and its retention period has passed (`is_past_keep`). The
-    /// archive may retain the result for longer, but the files are deleted then, because the archive's size limit does
-    /// not cover them.
+    /// Adds the record of a task. Its files last as long as the record, but may be evicted once the retention period
+    /// (`keep`) has passed and only the archive has the task.
     ///
-    /// A dead task that is retained for replay also outlives its retention period, but it is not archived. Its record
-    /// is added, and its outputs may be evicted.
+    /// The exception is a task whose client has acknowledged the outcome. Its files are deleted at the end of that
+    /// period, because the outputs of a long `map` would otherwise displace files that no client has fetched.
     pub fn add_task(&mut self, task: &TaskDetails) {
         let is_command = task.definition.spec.kind == EXEC;
-        if !task.is_past_keep {
+        if !(task.is_past_keep && task.is_acknowledged) {
             let retention = FileRetention { stage: task.stage, is_evictable: task.is_output_evictable(), is_command };
             self.tasks.insert(task.task, retention);
         }
@@ -92,5 +91,18 @@ mod tests {
         // A done task is retained in this way only because the replay of another task needs its output, so that output
         // stays.
         assert!(!is_evictable(TaskStage::Failed, false) && !is_evictable(TaskStage::Done, true));
+    }
+
+    #[test]
+    fn the_files_of_an_archived_task_stay_while_there_is_space_unless_its_client_has_them() {
+        let is_evictable = |is_past_keep, is_acknowledged| {
+            let mut task = TaskDetails::new(TaskId(1), TaskStage::Done, TaskSpec::new(EXEC, "").into());
+            (task.is_archived, task.is_past_keep, task.is_acknowledged) = (true, is_past_keep, is_acknowledged);
+            let mut records = FileRecords::default();
+            records.add_task(&task);
+            records.tasks.get(&TaskId(1)).map(|retention| retention.is_evictable)
+        };
+        assert_eq!([is_evictable(false, false), is_evictable(true, false)], [Some(false), Some(true)]);
+        assert_eq!([is_evictable(false, true), is_evictable(true, true)], [Some(true), None]);
     }
 }

@@ -149,7 +149,7 @@ impl StepContext<'_> {
         self.departure.is_leaving(self.environment)
     }
 
-    /// Returns how new files are sent: as ordinary copies (`Pair`), or durably and in any size (`Leave`). The latter
+    /// Returns how new files are sent: as ordinary copies (`Pair`), or as a durable hand-over (`Leave`). The latter
     /// also applies for a while after a hand-over, because the machine may then be switched off at any moment.
     pub(super) fn intent(&self) -> Intent {
         let has_handed_over = self.departure.last_hand_over.is_some_and(|time| self.now.since(time) < LEAVES_WITHIN);
@@ -158,7 +158,7 @@ impl StepContext<'_> {
 
     /// Returns true if the store works and takes such a file. It takes all files except task logs.
     pub(super) fn belongs_in_store(&self, id: FileId) -> bool {
-        belongs_in_store(self.environment, id)
+        !id.is_log() && self.environment.store() == StoreStatus::Working
     }
 
     /// Records a voter's answer about a file. If the voter has the file on its own disk (`Here`), it becomes the file's
@@ -223,11 +223,6 @@ impl StepContext<'_> {
             }
         }
     }
-}
-
-/// Returns true if the store works and takes such a file. It takes all files except task logs.
-pub(super) fn belongs_in_store(environment: &dyn Environment, id: FileId) -> bool {
-    !id.is_log() && environment.store() == StoreStatus::Working
 }
 
 /// Time after which the facts about the voters are read again.

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::procedures::TransferOrder;
-use super::{COPY_MAX, FileId, RequestId, Response};
+use super::{FileId, LARGE_FILE, RequestId, Response};
 
 /// The transfers that run or wait for their turn. Each belongs to the group of the activity that has ordered it.
 #[derive(Default)]
@@ -46,12 +46,12 @@ impl TransferQueue {
         let large = self.running.values().filter(|transfer| transfer.is_large).count();
         let may_start = |(group, order): &(RequestId, TransferOrder)| {
             !self.running.contains_key(&order.file.id)
-                && (order.file.bytes <= COPY_MAX || large < LARGE_TRANSFERS_MAX)
+                && (order.file.bytes <= LARGE_FILE || large < LARGE_TRANSFERS_MAX)
                 && self.running.values().filter(|transfer| transfer.group == *group).count() < TRANSFERS_MAX / 2
         };
         let index = self.waiting.iter().position(may_start)?;
         let (group, order) = self.waiting.remove(index)?;
-        self.running.insert(order.file.id, RunningTransfer { group, is_large: order.file.bytes > COPY_MAX });
+        self.running.insert(order.file.id, RunningTransfer { group, is_large: order.file.bytes > LARGE_FILE });
         Some(order)
     }
 
@@ -75,5 +75,5 @@ impl TransferQueue {
 /// Maximum number of files in flight.
 const TRANSFERS_MAX: usize = 8;
 
-/// Maximum number of files above [`COPY_MAX`] among them.
+/// Maximum number of files above [`LARGE_FILE`] among them.
 const LARGE_TRANSFERS_MAX: usize = 2;

@@ -98,7 +98,7 @@ pub enum Intent {
     /// The caller keeps the files, too. The two nodes become *partners*: each copies the files again if the other is
     /// lost.
     Pair,
-    /// The caller leaves. The files may have any size, and are durable before the response.
+    /// The caller leaves. The files get as much disk space as originals, and are durable before the response.
     Leave,
 }
 

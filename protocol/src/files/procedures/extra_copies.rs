@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 use super::{Next, Procedure, StepContext, TransferOrder};
 use crate::files::ledger::Partner;
-use crate::files::{COPY_MAX, FileLocation, FileRef, Intent, PeerProcess, Request, Response};
+use crate::files::{FileLocation, FileRef, Intent, PeerProcess, Request, Response};
 
 /// Asks the voters which files of a batch they have, and sends those that only the partner has.
 pub(super) struct ExtraCopies {
@@ -118,8 +118,8 @@ impl Procedure for ExtraCopy {
 }
 
 /// Returns true if a voter could replace this node as the holder of a file's second copy. The file's partner must be a
-/// node other than that voter, and the file must be small enough for an ordinary copy.
+/// node other than that voter.
 fn may_take_copy(voter: PeerProcess, file: FileRef, cx: &StepContext<'_>) -> bool {
     let is_third = matches!(cx.ledger.partner(file.id), Some(Partner::Node(partner)) if partner.node != voter.node);
-    is_third && file.bytes <= COPY_MAX && !cx.environment.has_failed(voter.node)
+    is_third && !cx.environment.has_failed(voter.node)
 }

@@ -31,10 +31,10 @@ use std::time::Duration;
 use super::{Next, Procedure, StepContext};
 use crate::effects::Part;
 use crate::files::ledger::Partner;
-use crate::files::step_context::{Knowledge, belongs_in_store};
+use crate::files::step_context::Knowledge;
 use crate::files::{
-    COPY_MAX, DiskFile, Environment, FileCaller, FileId, FileKind, FileLocation, FileRef, Intent, OutputDir, Request,
-    Response, StoreStatus,
+    DiskFile, Environment, FileCaller, FileId, FileKind, FileLocation, FileRef, Intent, OutputDir, Request, Response,
+    StoreStatus,
 };
 use crate::mutants::{self, Bug};
 
@@ -44,15 +44,7 @@ pub(in crate::files) fn admit(
     knowledge: &Knowledge,
     environment: &dyn Environment,
     file: FileRef,
-    intent: Intent,
 ) -> Result<(), String> {
-    let limit = match file.id.kind {
-        FileKind::Log => LOG_MAX,
-        FileKind::Upload => u64::MAX,
-        // A large output is taken only if its node is leaving, or if it will move on to the store.
-        _ if intent == Intent::Leave || belongs_in_store(environment, file.id) => u64::MAX,
-        _ => COPY_MAX,
-    };
     if knowledge.departure.is_leaving(environment) {
         Err(LEAVING.into())
     } else if environment.part() == Part::Outside {
@@ -60,8 +52,8 @@ pub(in crate::files) fn admit(
         Err("it is not a voter".into())
     } else if knowledge.erasures.contains(file.id.task()) {
         Err(format!("{} is erased", file.id.task()))
-    } else if file.bytes > limit {
-        Err(format!("{} has {} bytes, and a copy may have {limit}", file.id, file.bytes))
+    } else if file.id.is_log() && file.bytes > LOG_MAX {
+        Err(format!("{} has {} bytes, and a log may have {LOG_MAX}", file.id, file.bytes))
     } else {
         Ok(())
     }

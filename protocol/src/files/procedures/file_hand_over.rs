@@ -1,5 +1,5 @@
 //! The hand-over: a node that is drained, removed or stopped gives each needed file to a staying voter or to the store,
-//! durably and in any size (O3 in `docs/internals/rules.md`).
+//! durably (O3 in `docs/internals/rules.md`).
 //!
 //! Suppose that node A stores the output of a task, and an operator drains A in order to switch it off. The output is
 //! *needed*, which means that it must not be lost yet, so A's *ledger* lists it. The ledger also names each file's

@@ -35,7 +35,7 @@ pub(in crate::files) struct Repair {
     /// they are due or not.
     is_requested: bool,
     /// The way in which files are sent. `Pair` makes an ordinary copy. A node that is short of disk space may have to
-    /// stop, so it uses `Leave`, which hands over files of any size.
+    /// stop, so it uses `Leave`, for which the voters give up more of their disk space.
     intent: Intent,
     /// The files whose retries are due, and that have not been in a batch yet.
     due: VecDeque<FileId>,

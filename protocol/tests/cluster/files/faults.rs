@@ -53,9 +53,9 @@ impl World {
         if load.has_store && self.dice.happens(load.store_outages) {
             self.files.is_store_down ^= true;
         }
-        // A reader checks the hash only of a file that may have a copy.
+        // A reader checks the hash only of a file that is not large.
         if self.dice.happens(load.damage)
-            && let Some(file) = self.draw_file().filter(|file| file.bytes <= COPY_MAX)
+            && let Some(file) = self.draw_file().filter(|file| file.bytes <= LARGE_FILE)
         {
             self.damage_file(at, file.id);
         }

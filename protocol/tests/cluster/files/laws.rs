@@ -207,7 +207,7 @@ impl World {
 
     /// Checks that a needed file has two places or is counted (O2), and that it is reported if and only if it is lost
     /// (O9).
-    fn check_protected(&self, FileRef { id, bytes, .. }: FileRef, nodes: &[usize]) -> Verdict {
+    fn check_protected(&self, FileRef { id, .. }: FileRef, nodes: &[usize]) -> Verdict {
         let holders = Vec::from_iter(nodes.iter().copied().filter(|at| self.disk(*at).keeps(id)));
         let is_stored = self.files.store.contains(&id);
         let is_lost = holders.is_empty() && !is_stored;
@@ -221,13 +221,11 @@ impl World {
             return Ok(());
         }
         let has_store = self.options.files.is_some_and(|load| load.has_store);
-        let fits = bytes <= COPY_MAX || id.kind == FileKind::Upload || has_store;
-        if fits && nodes.iter().any(|at| is_voter(at) && !holders.contains(at)) {
+        if nodes.iter().any(|at| is_voter(at) && !holders.contains(at)) {
             return Err(format!("O2 {id} gets no second place; it is at {holders:?}"));
         }
-        let has_taker = has_store || nodes.iter().any(|at| is_voter(at) && !holders.contains(at));
         let counts = |at: &usize| self.machine(*at).is_some_and(|machine| machine.lacks_partner(id));
-        if has_taker && !holders.iter().any(counts) {
+        if has_store && !holders.iter().any(counts) {
             return Err(format!("O2 {id} has no second place, and is not counted; it is at {holders:?}"));
         }
         Ok(())

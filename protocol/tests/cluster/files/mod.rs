@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use protocol::effects::{Event, Part, Role};
 use protocol::files::{
-    COPY_MAX, CallId, Effect, Environment, FileCaller, FileId, FileKind, FileRef, FileReplica, Input, Intent,
+    CallId, Effect, Environment, FileCaller, FileId, FileKind, FileRef, FileReplica, Input, Intent, LARGE_FILE,
     MaintenancePass, OutputDir, PeerProcess, Request, RequestId, Response, StoreStatus,
 };
 use protocol::state::Outcome;
@@ -378,8 +378,9 @@ impl World {
 
     /// Writes a new file durably.
     fn create_file(&mut self, at: usize, id: FileId, dir: OutputDir) -> FileRef {
-        let is_large = if self.seen.is_some() { self.files.scripted_bytes > COPY_MAX } else { self.dice.happens(200) };
-        let bytes = if is_large && !id.is_log() { COPY_MAX + 1 } else { 1_000 };
+        let is_large =
+            if self.seen.is_some() { self.files.scripted_bytes > LARGE_FILE } else { self.dice.happens(200) };
+        let bytes = if is_large && !id.is_log() { LARGE_FILE + 1 } else { 1_000 };
         let file = FileRef { id, bytes, sha256: [id.task().0 as u8; 32] };
         self.files.all.insert(id, file);
         let copy = DiskCopy { dir, written: self.time, is_durable: !id.is_log(), is_intact: true, is_cached: false };

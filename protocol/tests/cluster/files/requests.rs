@@ -220,7 +220,7 @@ impl World {
     pub(super) fn admit_file(&mut self, at: usize, origin: Origin, file: FileRef, intent: Intent, is_intact: bool) {
         let surroundings = self.surroundings(at);
         let machine = &mut self.process(at).machine;
-        if let Err(refusal) = machine.admit(&surroundings, file, intent) {
+        if let Err(refusal) = machine.admit(&surroundings, file) {
             return self.respond(at, origin, Response::Failed(refusal));
         }
         if machine.discard_if_damaged(file.id) {

@@ -11,7 +11,7 @@ impl World {
     pub fn files_by_script(&mut self, words: &[&str], hosts: &BTreeMap<String, usize>) {
         let host = |name: &str| *hosts.get(name).unwrap_or_else(|| panic!("no host is called {name}"));
         match *words {
-            ["outputs", size] => self.files.scripted_bytes = if size == "large" { COPY_MAX + 1 } else { 0 },
+            ["outputs", size] => self.files.scripted_bytes = if size == "large" { LARGE_FILE + 1 } else { 0 },
             ["disk", name, "tight"] => self.disk_mut(host(name)).space = DiskSpace::Tight,
             ["disk", name, "full"] => self.disk_mut(host(name)).space = DiskSpace::Full,
             ["disk", name, "ample"] => self.disk_mut(host(name)).space = DiskSpace::Ample,

@@ -99,7 +99,7 @@ numbered! {
         39 => pub is_cleanup: bool,
         /// True if it was read from the archive.
         40 => pub is_archived: bool,
-        /// True if only the archive retains it, after its retention period. Its output files and logs are not retained.
+        /// True if only the archive retains it, after its retention period.
         41 => pub is_past_keep: bool,
         /// The number of the line from which this member of a job was made.
         50 => pub line: Option<u64>,
@@ -112,13 +112,13 @@ numbered! {
 
 impl TaskDetails {
     /// Returns true if its files may be evicted. That is the case if a client has received or saved its outcome, or if
-    /// it is only retained for replay. The exception is a retained task that is done: it is retained because the replay
-    /// of another task needs its output, so its files stay.
+    /// its retention period has passed. The exception is a done task that is retained because the replay of another
+    /// task needs its output.
     #[must_use]
     pub fn is_output_evictable(&self) -> bool {
         // `is_lingering` is the stored flag of a record that is retained for replay.
         let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
-        self.is_acknowledged || self.is_delivered || is_unused
+        self.is_acknowledged || self.is_delivered || self.is_past_keep || is_unused
     }
 }
 

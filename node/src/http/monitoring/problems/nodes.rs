@@ -87,7 +87,7 @@ fn certificate(name: &str, days: u8) -> ClusterProblem {
 
 fn one_copy(name: &str, count: u32) -> ClusterProblem {
     let message = format!("{} has the only copy of {}", name.escape_debug(), counted(count, "output"));
-    let hint = "a copy needs another voter with free space, and above 16 MiB `tenure node --store`; `tenure job attach \
+    let hint = "a copy needs another voter with free space, or `tenure node --store`; `tenure job attach \
          --results` saves outputs; if the node is down, start it or remove it";
     warning(ProblemCode::OneCopy, name, message, hint)
 }
