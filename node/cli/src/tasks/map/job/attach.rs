@@ -110,8 +110,6 @@ impl<'a> Attachment<'a> {
         let task_progress = RefCell::new(None);
         // If this process is itself the command of a task, this guard tells its worker about the wait.
         let mut waiting = WaitGuard::begin();
-        // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
-        self.printer.outputs.keep_receipts(self.handle.identity());
         let acknowledgements = PendingAcknowledgements::new(self.handle, self.printer.folder.as_ref());
 
         // Print all lines. The other branches run alongside, and only a closed pipe ends the printing early.
