@@ -28,6 +28,8 @@ pub struct JoinAddresses {
     pub addresses: Vec<SocketAddr>,
     /// True if every name has an address, or its first lookup has failed or is overdue.
     pub is_complete: bool,
+    /// The names that have never had an address, each with the reason why its last lookup has failed.
+    pub unresolved: Vec<(String, String)>,
 }
 
 /// The entries of the join list.
@@ -125,6 +127,7 @@ impl JoinNames {
         let current = JoinAddresses {
             addresses: self.entries.iter().flat_map(|entry| entry.found.iter().copied()).collect(),
             is_complete: self.entries.iter().all(|entry| entry.is_first_lookup_over),
+            unresolved: self.entries.iter().filter_map(JoinListEntry::unresolved).collect(),
         };
         self.known.send_if_modified(|known| {
             let is_new = *known != current;
@@ -147,6 +150,12 @@ impl JoinListEntry {
             is_first_lookup_over: addr.is_some(),
             failure: None,
         }
+    }
+
+    /// Returns the name and the reason why its lookup fails, if it has no address.
+    fn unresolved(&self) -> Option<(String, String)> {
+        let failure = self.failure.as_ref().filter(|_| self.chosen.is_none())?;
+        Some((self.text.clone(), failure.why.clone()))
     }
 
     /// Notes the addresses of the name. Returns the address to connect to, if it is a new one.
@@ -254,7 +263,8 @@ mod tests {
         assert!(names.due(begin + PAUSE * 9, PAUSE, &nowhere).is_empty(), "one lookup at a time");
         let (old, new) = (addr("10.0.0.1:1"), addr("10.0.0.2:1"));
         assert_eq!(names.on_answer(1, Ok(vec![old]), begin, &nowhere), Some(old));
-        assert_eq!(*shown.borrow(), JoinAddresses { addresses: vec![addr("[::1]:1"), old], is_complete: true });
+        let addresses = vec![addr("[::1]:1"), old];
+        assert_eq!(*shown.borrow(), JoinAddresses { addresses, is_complete: true, unresolved: Vec::new() });
 
         assert!(names.due(begin + PAUSE / 2, PAUSE, &nowhere).is_empty(), "not so soon");
         assert_eq!(names.due(begin + PAUSE, PAUSE, &nowhere).len(), 1);

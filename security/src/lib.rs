@@ -51,7 +51,7 @@ pub use redaction::without_secrets;
 pub use seal::{OVERHEAD, Seal, Unsealed, is_sealed};
 pub use secret::{BadSecret, Secret};
 pub use stamp::FileStamp;
-pub use tls::{CertificateName, Stream, Tls, distrust, unix_time};
+pub use tls::{CertificateName, Stream, Tls, distrust, is_clock_error, unix_time};
 pub use token::Token;
 pub use warnings::Warnings;
 pub use worker::{BadCredentials, IssuedCredentials, KeyPair, worker_id};

@@ -356,6 +356,19 @@ pub fn distrust(error: &io::Error) -> Option<String> {
     })
 }
 
+/// Returns true if a handshake has failed because a certificate is not valid at the time that one side's clock shows.
+#[must_use]
+pub fn is_clock_error(error: &io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|inside| inside.downcast_ref::<Error>()),
+        Some(
+            Error::InvalidCertificate(
+                CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. }
+            ) | Error::AlertReceived(AlertDescription::CertificateExpired)
+        )
+    )
+}
+
 /// Returns the time of the system in seconds since 1970.
 #[must_use]
 pub fn unix_time() -> u64 {

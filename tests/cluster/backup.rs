@@ -78,7 +78,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
     assert!(cluster.take_lock("stock") > old_fence, "fences only grow");
     cluster.processes.restart(late).expect("it starts");
     let log = || fs::read_to_string(cluster.processes.log(late)).unwrap_or_default();
-    cluster.until("it is told what to do", || log().contains("join it with new data directories"));
+    cluster.until("it is told what to do", || log().contains("let its nodes join that cluster"));
     assert_eq!(cluster.answer(late).cluster_id, old.cluster_id);
     assert_eq!(voters(&cluster), 1);
 

@@ -65,7 +65,7 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
     // An old member keeps its data, but does not belong to the new cluster.
     cluster.processes.restart(0).expect("it starts again");
     let log = || fs::read_to_string(cluster.processes.log(0)).unwrap_or_default();
-    cluster.until("it is told what to do", || log().contains("join it with new data directories"));
+    cluster.until("it is told what to do", || log().contains("let its nodes join that cluster"));
     assert_eq!(cluster.answer(0).cluster_id, old);
     assert!(!cluster.is_ready(0), "one of three is no quorum");
     assert_eq!(voters(&cluster), 1);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use protocol::{Incarnation, NodeId};
 
-use super::{Closed, PacketLoss, Peer};
+use super::{Closed, PacketLoss, Peer, Refusal};
 use crate::Throttle;
 
 /// The current troubles of the links of one process.
@@ -57,6 +57,18 @@ pub enum LinkFault {
     /// A dial opens a connection, but TLS or the hello gets no response.
     #[error("connections open, but the handshake does not finish")]
     Handshake,
+    /// A certificate is not valid at the time that one of the two clocks shows.
+    #[error("a clock is wrong, or a certificate has expired")]
+    Clock,
+    /// The secrets, the certificates or the local users of the two sides do not fit.
+    #[error("one side does not accept the credentials of the other")]
+    Untrusted,
+    /// Another node answers at the address.
+    #[error("another node answers at its address")]
+    OtherNode,
+    /// One of the two nodes has a second process.
+    #[error("two processes have the identity of one of them")]
+    Copy,
 }
 
 /// The recent failures of the links to each process.
@@ -75,8 +87,36 @@ struct Streak {
 
 impl LinkFault {
     /// All causes.
-    pub const ALL: [Self; 7] =
-        [Self::Closed, Self::Invalid, Self::Stalled, Self::Dropped, Self::Unanswered, Self::Refused, Self::Handshake];
+    pub const ALL: [Self; 11] = [
+        Self::Closed,
+        Self::Invalid,
+        Self::Stalled,
+        Self::Dropped,
+        Self::Unanswered,
+        Self::Refused,
+        Self::Handshake,
+        Self::Clock,
+        Self::Untrusted,
+        Self::OtherNode,
+        Self::Copy,
+    ];
+
+    /// Returns the cause of a dial in which one side has refused the other.
+    pub(super) fn of(refusal: &Refusal) -> Self {
+        match refusal {
+            Refusal::OtherName { .. } | Refusal::OtherCluster { .. } | Refusal::OtherNode { .. } => Self::OtherNode,
+            Refusal::OldIncarnation { .. } | Refusal::RunsElsewhere { .. } => Self::Copy,
+            Refusal::Version | Refusal::OtherVersion { .. } => Self::Invalid,
+            Refusal::OtherSecret
+            | Refusal::SecretNeeded
+            | Refusal::NotLoopback(_)
+            | Refusal::Untrusted { .. }
+            | Refusal::MembersOnly
+            | Refusal::NoLog
+            | Refusal::UnknownWorker
+            | Refusal::Removed => Self::Untrusted,
+        }
+    }
 
     /// Returns the cause as one word.
     #[must_use]
@@ -89,6 +129,10 @@ impl LinkFault {
             Self::Unanswered => "unanswered",
             Self::Refused => "refused",
             Self::Handshake => "handshake",
+            Self::Clock => "clock",
+            Self::Untrusted => "untrusted",
+            Self::OtherNode => "other-node",
+            Self::Copy => "copy",
         }
     }
 }

@@ -196,7 +196,8 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
         (
             labels(members, is_foreign),
             "in another cluster of this name",
-            "start them with --join and an empty data directory",
+            "find out which of the two clusters has the data that you need; then stop the nodes of the other one, \
+             and keep their data directories",
         ),
     ];
     let found = problems.into_iter().filter(|(names, ..)| !names.is_empty()).map(|(names, value, remedy)| {

@@ -395,8 +395,10 @@ fn fatal_error(why: &str, never_joined: bool) -> Diagnostic {
         return Diagnostic::new(Code::WrongCluster, format!("the node stopped before it joined a cluster: {why}"))
             .hint("--cluster, --join and --voters must be the same on every node");
     }
-    Diagnostic::new(Code::Fatal, format!("the node stopped because of an error: {why}"))
-        .hint("acknowledged writes are safe as long as a majority of the voters still has its data")
+    Diagnostic::new(Code::Fatal, format!("the node stopped because of an error: {why}")).hint(
+        "keep its data directory, which may have writes that other nodes lack; `tenure status` on another node \
+         shows the state of the cluster",
+    )
 }
 
 /// Waits until the node is ready, and logs that.

@@ -240,7 +240,7 @@ impl MemberEventForwarder {
 
 /// Remedy for a node whose cluster was recovered without it. Both clusters log this, and it applies to one of them.
 pub(crate) const IF_RECOVERED: &str = "if that cluster was made from the data of this one (`tenure node recover`, \
-     `tenure backup restore`), let the nodes of this one join it with new data directories";
+     `tenure backup restore`), move the data directories of this one aside, and let its nodes join that cluster";
 
 /// Returns the members of other clusters with the same name, each with the id of its cluster.
 pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, String> {

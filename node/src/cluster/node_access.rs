@@ -70,6 +70,14 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn secrets(&self) -> Vec<Secret> {
         Vec::new()
     }
+    /// Returns the names of the join list that cannot be looked up, each with the reason.
+    fn unresolved_names(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+    /// Returns the cluster and its leader as this node knows them, without asking its actors.
+    fn known_master(&self) -> actors::KnownMaster {
+        actors::KnownMaster::default()
+    }
     /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time.
     fn suspects_clock_skew(&self) -> bool {
         false

@@ -77,6 +77,18 @@ impl Symptoms {
         all.into_iter().filter_map(|(tag, value)| Some((tag.to_owned(), value?)))
     }
 
+    /// Returns the remedy for the node `name` with these symptoms, which cannot reach the master.
+    pub(crate) fn cut_off_hint(self, name: &str, master: &str) -> String {
+        let (name, master) = (name.escape_debug(), master.escape_debug());
+        match self.link.filter(|link| Some(link.node) == self.cut_off_from).map(|link| link.fault) {
+            None | Some(LinkFault::Unanswered | LinkFault::Refused) => format!(
+                "allow TCP between {name} and the --listen port of {master}; until then, `tenure master transfer` \
+                 helps if {name} reaches the new master"
+            ),
+            Some(fault) => format!("repair the link from {name} to {master}: {}", link_hint(fault)),
+        }
+    }
+
     /// Describes the symptoms of the node `name`. Each kind of symptom has a fixed position in the result.
     pub(crate) fn in_words(self, name: &str, name_of: impl Fn(NodeId) -> String) -> [Option<String>; 5] {
         [
@@ -123,13 +135,37 @@ pub(crate) fn cut_off(name: &str, master: &str) -> String {
     format!("{} cannot reach the master {}, so it runs no tasks", name.escape_debug(), master.escape_debug())
 }
 
-/// Returns the remedy for a node that cannot reach the master.
-pub(crate) fn cut_off_hint(name: &str, master: &str) -> String {
-    let (name, master) = (name.escape_debug(), master.escape_debug());
-    format!(
-        "allow TCP between {name} and the --listen port of {master}; until then, `tenure master transfer` helps if \
-         {name} reaches the new master"
-    )
+/// Returns the remedy for a link that fails.
+pub(crate) fn link_hint(fault: LinkFault) -> &'static str {
+    match fault {
+        LinkFault::Unanswered | LinkFault::Refused => {
+            "both nodes run, so allow TCP on the port of `tenure node --listen` in the firewalls between them, and \
+             check `tenure node --advertise`"
+        }
+        LinkFault::Handshake => {
+            "check the MTU between both nodes, because large packets may be lost; then check proxies, and the load of \
+             the second node"
+        }
+        LinkFault::Dropped => {
+            "look for a NAT, firewall or load balancer between both nodes that has lost the state of its connections; \
+             if it happens again, check the MTU"
+        }
+        LinkFault::Stalled => "check the MTU between both nodes, and their network interfaces",
+        LinkFault::Closed | LinkFault::Invalid => "read the logs of both nodes, and check the proxies between them",
+        LinkFault::Clock => {
+            "set the clocks of both nodes, which may differ by an hour at most, and renew an expired --tls-cert"
+        }
+        LinkFault::Untrusted => {
+            "the log of the first node has the reason; compare the secrets and certificates of both nodes, or their \
+             users if they have no secret"
+        }
+        LinkFault::OtherNode => {
+            "check `tenure node --advertise` on the second node; the first one logs which node answers"
+        }
+        LinkFault::Copy => {
+            "stop the process that runs on a copy of a data directory; the logs of both nodes name its address"
+        }
+    }
 }
 
 fn ms_text(ms: u32) -> String {
@@ -169,6 +205,16 @@ mod tests {
             assert_eq!(Symptoms::from_tags(&symptoms.tags().collect()), symptoms);
         }
         assert_eq!(Symptoms::default().tags().count(), 0);
+    }
+
+    #[test]
+    fn the_remedy_for_a_cut_off_node_follows_the_cause() {
+        let hint = |fault| {
+            let (link, cut_off_from) = (Some(FailingLink { node: NodeId(1), fault }), Some(NodeId(1)));
+            Symptoms { link, cut_off_from, ..Symptoms::default() }.cut_off_hint("n4", "n1")
+        };
+        assert!(hint(LinkFault::Unanswered).starts_with("allow TCP"));
+        assert!(hint(LinkFault::Clock).contains("set the clocks") && !hint(LinkFault::Clock).contains("TCP"));
     }
 
     #[test]

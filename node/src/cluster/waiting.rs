@@ -23,7 +23,6 @@ use security::{unix_time, utc};
 use crate::cluster::gossip::IF_RECOVERED;
 use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
 use crate::cluster::reach::MAY_BE_CUT_OFF;
-use crate::cluster::symptoms;
 
 /// Describes why a node that has no working cluster yet is waiting, with a remedy.
 pub(crate) fn in_words(wait: &BootstrapWait) -> Diagnostic {
@@ -58,7 +57,7 @@ pub(crate) fn in_words(wait: &BootstrapWait) -> Diagnostic {
                 None => "start the other nodes of the join list".into(),
                 Some(founder) => format!(
                     "start the other nodes of the join list; if the one at {founder} is permanently lost, start a \
-                     new one there with an empty data directory"
+                     new one there"
                 ),
             },
         ),
@@ -84,7 +83,7 @@ impl dyn NodeAccess {
             return cut_off;
         }
         if let Some(wait) = &status.waits_for {
-            return in_words(wait);
+            return with_lookups(in_words(wait), &self.unresolved_names());
         }
         if status.cluster == ClusterId::NONE {
             return Diagnostic::new(Code::NoQuorum, "no cluster yet: this node is about to create or join one")
@@ -121,7 +120,11 @@ impl dyn NodeAccess {
         if has_quorum {
             let message = format!("{otherwise}; {} of {} voters are alive", responding.len(), voters.len());
             let causes = self.symptoms_of(&voters, &members);
-            let hint = if causes.is_empty() { "an election takes a moment; try again" } else { SEE_PROBLEMS };
+            let hint = match status.part {
+                _ if !causes.is_empty() => SEE_PROBLEMS,
+                Part::Outside => "an election takes a moment; if it lasts, `tenure status` on a voter shows why",
+                Part::Learner | Part::Voter => "an election takes a moment; try again",
+            };
             let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
             return causes.into_iter().fold(diagnostic, Diagnostic::cause);
         }
@@ -187,7 +190,7 @@ impl dyn NodeAccess {
         let master = found.cut_off_from?;
         let name = self.name_of(master);
         let message = format!("this node cannot reach the master {}, which is still working", name.escape_debug());
-        let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(symptoms::cut_off_hint(&own.name, &name));
+        let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(found.cut_off_hint(&own.name, &name));
         let cause = found.link.filter(|link| link.node == master).map(|link| link.fault.to_string());
         Some(cause.into_iter().fold(diagnostic, Diagnostic::cause).master(Some(name)))
     }
@@ -204,6 +207,17 @@ impl dyn NodeAccess {
         };
         members.iter().filter(is_relevant).flat_map(in_words).flatten().collect()
     }
+}
+
+/// Adds to a diagnostic the names of the join list that cannot be looked up, if there are any, each with the reason.
+fn with_lookups(mut why: Diagnostic, unresolved: &[(String, String)]) -> Diagnostic {
+    let Some((first, _)) = unresolved.first() else { return why };
+    why.message = format!("{}; {first} cannot be looked up", why.message);
+    let why = unresolved.iter().fold(why, |why, (name, reason)| why.cause(format!("{name}  {reason}")));
+    why.hint(
+        "correct the name in `--join`, or check the name server; if the name exists only while its node runs, \
+         start that node",
+    )
 }
 
 /// Adds to a diagnostic that links fail because of the validity dates of certificates. Gossip checks no dates, so all
@@ -307,6 +321,15 @@ mod tests {
                 .contains("a:1 is permanently lost, start a new one there")
         );
         assert!(!hint(BootstrapWait::Majority { founder: None }).contains("lost"), "it is this node itself");
+    }
+
+    #[test]
+    fn a_failed_lookup_is_named_instead_of_the_remedies_for_an_absent_node() {
+        let wait = in_words(&BootstrapWait::Founder("a:1".into()));
+        assert_eq!(with_lookups(wait.clone(), &[]).hint, wait.hint);
+        let why = with_lookups(wait, &[("a:1".into(), "no such name".into())]);
+        assert!(why.message.ends_with("a:1 cannot be looked up") && why.causes == ["a:1  no such name"], "{why:?}");
+        assert!(!why.hint.unwrap().contains("recover"));
     }
 
     #[test]

@@ -359,6 +359,7 @@ impl Node {
             client,
             probe,
             traces: node_runtime.traces(),
+            join_addresses: node_runtime.join_addresses(),
             without_gossip,
             membership,
             mastership,

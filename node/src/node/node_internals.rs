@@ -42,6 +42,8 @@ pub(super) struct NodeInternals {
     pub(super) probe: StatusReader,
     /// The node's open links and failed connection attempts. It is unrelated to tracing.
     pub(super) traces: Traces,
+    /// The results of looking up the names of the join list.
+    pub(super) join_addresses: watch::Receiver<actors::JoinAddresses>,
     /// The linked nodes that gossip does not reach.
     pub(super) without_gossip: watch::Receiver<WithoutGossip>,
     pub(super) membership: Membership,
@@ -142,6 +144,14 @@ impl NodeAccess for NodeInternals {
     fn secrets(&self) -> Vec<Secret> {
         let cluster = self.mastership.borrow().cluster;
         self.keyring.as_ref().map_or_else(Vec::new, |keys| secrets::known(keys, &self.membership.members(), cluster))
+    }
+
+    fn unresolved_names(&self) -> Vec<(String, String)> {
+        self.join_addresses.borrow().unresolved.clone()
+    }
+
+    fn known_master(&self) -> KnownMaster {
+        *self.mastership.borrow()
     }
 
     fn suspects_clock_skew(&self) -> bool {

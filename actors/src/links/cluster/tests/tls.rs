@@ -128,6 +128,10 @@ async fn strangers_are_refused_with_the_reason_and_delay_no_member() {
     let (expired, _inbox) = start(identity(5), Some(yesterday)).await;
     let mut watcher = secure(6, &keys).await;
     assert!(refusal(&mut watcher, &expired).await.contains("check the clocks"));
+    while watcher.0.troubles().dials.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(watcher.0.troubles().dials[&expired.address()], LinkFault::Clock);
 
     let mut impostor = start(identity(7), Some(Arc::new(Tls::new(keys.clone(), name, unix_time)))).await;
     assert!(refusal(&mut impostor, &a).await.contains("the certificate of tenure://photos/0000000000000005"));

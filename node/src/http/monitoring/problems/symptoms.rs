@@ -64,7 +64,7 @@ impl ClusterSymptoms<'_> {
                 symptoms.disk.map(|disk| self.slow_disk(node, disk)),
                 symptoms.late_ms.map(|ms| slow_node(name, ms)),
                 symptoms.link.map(|link| failing_link(name, &self.name(link.node), link.fault)),
-                cut_off_from.map(|master| cut_off(name, &self.name(master))),
+                cut_off_from.map(|master| cut_off(name, &self.name(master), *symptoms)),
             ]
         };
         self.symptoms.iter().flat_map(of_node).flatten().chain(self.packet_loss()).collect()
@@ -143,28 +143,11 @@ fn slow_node(name: &str, late_ms: u32) -> ClusterProblem {
 }
 
 fn failing_link(name: &str, peer: &str, fault: LinkFault) -> ClusterProblem {
-    let hint = match fault {
-        LinkFault::Unanswered | LinkFault::Refused => {
-            "both nodes run, so allow TCP on the port of `tenure node --listen` in the firewalls between them, and \
-             check `tenure node --advertise`"
-        }
-        LinkFault::Handshake => {
-            "check the MTU between both nodes, because large packets may be lost; then check proxies, and the load of \
-             the second node"
-        }
-        LinkFault::Dropped => {
-            "look for a NAT, firewall or load balancer between both nodes that has lost the state of its connections; if \
-             it happens again, check the MTU"
-        }
-        LinkFault::Closed | LinkFault::Invalid | LinkFault::Stalled => {
-            "read the logs of both nodes, and check the firewalls, proxies and MTU between them"
-        }
-    };
-    warning(ProblemCode::FailingLink, name, symptoms::failing_link(name, peer, fault), hint)
+    warning(ProblemCode::FailingLink, name, symptoms::failing_link(name, peer, fault), symptoms::link_hint(fault))
 }
 
-fn cut_off(name: &str, master: &str) -> ClusterProblem {
-    warning(ProblemCode::CutOff, name, symptoms::cut_off(name, master), symptoms::cut_off_hint(name, master))
+fn cut_off(name: &str, master: &str, found: Symptoms) -> ClusterProblem {
+    warning(ProblemCode::CutOff, name, symptoms::cut_off(name, master), found.cut_off_hint(name, master))
 }
 
 #[cfg(test)]

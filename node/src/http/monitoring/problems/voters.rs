@@ -120,7 +120,7 @@ impl VoterSymptoms<'_> {
         if symptoms.disk.is_some() {
             ("runs, but its disk does not keep up", symptoms::SLOW_DISK_HINT.to_owned())
         } else if let Some(master) = symptoms.cut_off_from {
-            let hint = symptoms::cut_off_hint(&name_of(self.members, voter), &name_of(self.members, master));
+            let hint = symptoms.cut_off_hint(&name_of(self.members, voter), &name_of(self.members, master));
             ("runs, but cannot reach the master", hint)
         } else {
             let hint = "read its log; `tenure doctor` checks its clock, its links and its disk";
