@@ -92,6 +92,8 @@ pub(crate) enum Message {
     NextRound,
     /// The role of this node in the log. Sent when the node is in a cluster, and after each change.
     LogRole(Part),
+    /// The voters according to the log of this node. Sent after each change.
+    Voters(BTreeSet<NodeId>),
     /// Looks up the names of the join list at whose addresses no node answers.
     LookUp,
     /// The lookup of the name at this index of the join list is overdue.
@@ -196,6 +198,7 @@ impl Actor for Connector {
                 state.is_in_cluster = true;
                 state.plan.set_part(role);
             }
+            Message::Voters(voters) => state.plan.set_voters(voters),
             Message::LookUp => {
                 state.look_up(&myself);
                 myself.send_after(LOOKUP_INTERVAL, || Message::LookUp);
@@ -221,6 +224,7 @@ impl ConnectorState {
                     let member = LiveMember { link, part: None, is_ephemeral: false, is_observer: false, name: node.0 };
                     let is_alive = false;
                     self.tell_member(node, member, is_alive);
+                    self.plan.recall_member(node, link);
                 }
             }
             MemberUpdate::Suspected(node) => {
@@ -346,6 +350,7 @@ impl ConnectorState {
     /// that are not needed any more.
     fn follow_plan(&mut self) {
         let links = self.outbound.links();
+        links.set_voter_addresses(self.plan.voter_addresses().collect_tree());
         if let Some(targets) = self.plan.take_targets() {
             let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect_tree();
             self.identified.retain(|addr, _| targets.contains_key(addr) || listed.contains(addr));

@@ -32,6 +32,7 @@ use crate::mailbox::Recipient;
 use crate::task_history::HistoryFeed;
 use crate::tree_feed::TreeFeed;
 use crate::violations::Violations;
+use crate::yield_note::YieldNote;
 
 /// A message to the actor.
 pub(crate) enum Message {
@@ -65,7 +66,10 @@ pub(crate) struct Views {
     pub(crate) fatal: Fatal,
     /// The workers that have joined with a token, or `None` while this node does not hold the log.
     pub(crate) workers: watch::Sender<Option<Arc<WorkerList>>>,
+    /// The voters according to the applied state.
+    pub(crate) voters: watch::Sender<BTreeSet<NodeId>>,
     pub(crate) violations: Violations,
+    pub(crate) yield_note: YieldNote,
 }
 
 /// The current leader and the role of this node, as far as this node knows.
@@ -214,12 +218,13 @@ impl ElectionActor {
         }
     }
 
-    /// Records a change of the voters in the audit log, if this node is the leader.
+    /// Publishes a change of the voters, and records it in the audit log if this node is the leader.
     fn note_voters(&mut self) {
         let voters = &self.driver.machine.state().roster().voters;
         if *voters == self.voters {
             return;
         }
+        self.views.voters.send_replace(voters.clone());
         // A node that starts applies old changes from its log again, and must not record them a second time. So the
         // first set of voters is skipped, and so is every change while this node is not the leader.
         let is_first = std::mem::replace(&mut self.voters, voters.clone()).is_empty();
@@ -289,6 +294,7 @@ impl Views {
             Event::Warning(line) => tracing::warn!("{line}"),
             Event::Note(line) => tracing::info!(target: "actors::election", "{line}"),
             Event::Fatal(why) => self.fatal.raise(why),
+            Event::Yielded { cluster } => self.fatal.raise(self.yield_note.write(cluster)),
             Event::Violation(violation) => self.violations.report(*violation),
             Event::Start(_)
             | Event::Abort { .. }

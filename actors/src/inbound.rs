@@ -124,6 +124,11 @@ pub(crate) async fn run(
                 if let Some(connector) = connector.as_ref().filter(|_| peer.role.is_node()) {
                     let _ = connector.cast(connector::Message::LinkUp(peer.node));
                 }
+                // This node is in no cluster yet, and the peer is in one.
+                let is_node = matches!(kind, ProcessKind::Node { .. });
+                if is_node && peer.role == LinkRole::Node && outbound.links().cluster_of(peer.node).is_some() {
+                    outbound.deliver(LocalInput::Replica(replica::Input::ClusterExists));
+                }
                 let inputs = match peer.role {
                     LinkRole::Node => route::link_up(peer.node, peer.incarnation, true),
                     LinkRole::Worker => route::worker_up(peer.node, peer.incarnation),
@@ -154,6 +159,9 @@ pub(crate) async fn run(
                 if let Some(connector) = &connector {
                     let _ = connector.cast(connector::Message::Identified { addr, node });
                 }
+            }
+            LinkEvent::Claimed { cluster } => {
+                outbound.deliver(LocalInput::Replica(replica::Input::Claimed { cluster }))
             }
             LinkEvent::Refused { addr, why } => kind.on_refused(node, addr, &why),
             LinkEvent::Writable { node, class: MessageClass::Application } => router_guard.0.on_writable(node),

@@ -34,6 +34,7 @@ pub mod task_history;
 mod tree_feed;
 mod violations;
 mod worker;
+mod yield_note;
 
 pub use actor_thread::Frozen;
 pub use archive::ArchiveHandle;

@@ -70,6 +70,7 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
         transport: Transport::Memory { hub: hub.clone(), address: Some(addresses[place]) },
         join: if count == 1 { Vec::new() } else { addresses.iter().map(ToString::to_string).collect() },
         is_join_recalled: false,
+        founding_delay: Duration::ZERO,
         gpu_ids: Vec::new(),
         had_others: false,
         notes: NoteFiles::default(),

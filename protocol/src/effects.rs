@@ -122,6 +122,11 @@ pub enum Event {
     Warning(String),
     /// This node must stop. The string gives the reason, for example a failed store.
     Fatal(String),
+    /// This node has given up the cluster that it created alone. It must stop, and must not start with this data again.
+    Yielded {
+        /// The cluster that has a voter at this node's address.
+        cluster: crate::types::ClusterId,
+    },
     /// The invariant monitor of this node has seen a broken promise.
     Violation(Box<replica::Violation>),
 }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | is in no cluster yet, or knows no holder | the join list and the holders |
 //! | is in a cluster, without the log | the holders |
-//! | holds the log | the join list, the holders, and a few members that have failed to dial it |
+//! | holds the log | the join list, the holders, absent voters, and a few members that have failed to dial it |
 //!
 //! A *target* is an address that this node dials. A node's `Part` is its role in the log, which members announce in
 //! their gossip *tags*. Time is counted in *rounds* of two seconds. The connector actor drives the plan.
@@ -18,6 +18,8 @@
 //! * A link is closed only if both nodes say that they are in a cluster and hold no log. A newcomer would dial its join
 //!   list again immediately, and a member whose tags have not arrived may be the master.
 //! * An address belongs to the node that was seen there last.
+//! * A holder dials the last address of each voter, whichever node answers there. So a voter that is rebuilt with an
+//!   empty disk hears of its cluster (F44 in `docs/internals/rules.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -41,6 +43,10 @@ pub struct LinkPlan {
     members: BTreeMap<NodeId, (SocketAddr, Option<Part>)>,
     by_address: BTreeMap<SocketAddr, NodeId>,
     holders: BTreeSet<NodeId>,
+    /// The voters according to the log.
+    voters: BTreeSet<NodeId>,
+    /// The last addresses of the voters that are no living members, and of the members from before a restart.
+    absent: BTreeMap<NodeId, SocketAddr>,
     linked: BTreeSet<NodeId>,
     /// The linked members that say that they hold no log (`Part::Outside`).
     linked_outside: BTreeSet<NodeId>,
@@ -54,7 +60,8 @@ pub struct LinkPlan {
     last_targets: DialTargets,
 }
 
-/// Addresses to dial, each with the node that must answer there. Any node may answer at an address of the join list.
+/// Addresses to dial, each with the node that must answer there. Any node may answer at an address of the join list,
+/// or of a voter.
 pub type DialTargets = BTreeMap<SocketAddr, Option<NodeId>>;
 
 impl LinkPlan {
@@ -71,6 +78,23 @@ impl LinkPlan {
         self.part = Some(part);
     }
 
+    /// Sets the voters, as the log of this node has them.
+    pub fn set_voters(&mut self, voters: BTreeSet<NodeId>) {
+        self.absent.retain(|node, _| voters.contains(node) || !self.voters.contains(node));
+        self.voters = voters;
+    }
+
+    /// Notes the address that a member had before this node restarted.
+    pub fn recall_member(&mut self, node: NodeId, address: SocketAddr) {
+        self.absent.insert(node, address);
+    }
+
+    /// Returns the last addresses of the other voters, if this node holds the log.
+    pub fn voter_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let address = |node| self.members.get(node).map(|(address, _)| address).or_else(|| self.absent.get(node));
+        self.voters.iter().filter(|_| holds_log(self.part)).filter_map(address).copied()
+    }
+
     /// Notes that another member is alive. `part` is `None` until the member says that it is in a cluster.
     ///
     /// Returns the member that had this address before. It has ended, because two processes cannot listen there.
@@ -83,6 +107,7 @@ impl LinkPlan {
             self.by_address.remove(&before);
         }
         self.by_address.insert(address, node);
+        self.absent.remove(&node);
         self.classify(node);
         displaced
     }
@@ -91,6 +116,9 @@ impl LinkPlan {
     pub fn remove_member(&mut self, node: NodeId) {
         if let Some((address, _)) = self.members.remove(&node) {
             self.by_address.remove(&address);
+            if self.voters.contains(&node) {
+                self.absent.insert(node, address);
+            }
             self.classify(node);
         }
     }
@@ -128,7 +156,7 @@ impl LinkPlan {
         let mut targets: DialTargets = self.holders.iter().chain(dialled_members).filter_map(target).collect();
         if !self.needs_holders_only() {
             // This replaces the expected node, because another one may have taken the address over.
-            targets.extend(self.join_list.iter().map(|address| (*address, None)));
+            targets.extend(self.join_list.iter().copied().chain(self.voter_addresses()).map(|address| (address, None)));
         }
         targets
     }
@@ -247,6 +275,20 @@ mod tests {
             dialled.extend(ports(&plan));
         }
         assert!(dialled.into_iter().eq(1..=20_u16));
+    }
+
+    #[test]
+    fn a_holder_dials_the_address_of_an_absent_voter_until_it_is_replaced() {
+        let mut plan = LinkPlan::default();
+        plan.set_part(Part::Voter);
+        plan.recall_member(NodeId(1), address(1));
+        plan.recall_member(NodeId(4), address(4));
+        note(&mut plan, 2, Some(Part::Voter));
+        plan.set_voters([1, 2, 3].map(NodeId).into());
+        plan.remove_member(NodeId(2));
+        assert_eq!(plan.targets(), [(address(1), None), (address(2), None)].into());
+        plan.set_voters([1, 3].map(NodeId).into());
+        assert_eq!(ports(&plan), [1]);
     }
 
     #[test]

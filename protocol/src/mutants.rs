@@ -57,6 +57,8 @@ state::deliberate_bugs! {
     AcceptsAlone,
     /// Lets a founder give up when its genesis is refused for a higher ballot, instead of bidding again (F1).
     StaysOutbid,
+    /// Lets a node keep the cluster that it has created alone at the address of another cluster's voter (F44).
+    IgnoresClaims,
     /// Prefers a node for a retry on which the task has failed.
     RetriesWhereItFailed,
     /// Risks the last try of a task as a probe.

@@ -21,6 +21,7 @@
 //! * Evidence of death is reported only if the peer's side closed the link *and* a new connection to its address was
 //!   refused, both seen by this node. A link that this node closed never leads to evidence.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
@@ -72,6 +73,10 @@ pub trait Links: Send + Sync + 'static {
 
     /// Sets the addresses to which there must be links. Replaces the previous list; existing links are kept.
     fn set_targets(&self, targets: Vec<DialTarget>);
+
+    /// Sets the targets that are the addresses of voters. A node of another cluster that answers there is told so, and
+    /// gets [`LinkEvent::Claimed`].
+    fn set_voter_addresses(&self, _addresses: BTreeSet<SocketAddr>) {}
 
     /// Sets the cluster of this node. Until then it is in none, and accepts nodes of any cluster with its name.
     fn set_cluster(&self, cluster: ClusterId);
@@ -226,6 +231,11 @@ pub enum LinkEvent {
         addr: SocketAddr,
         /// The node that answered.
         node: NodeId,
+    },
+    /// Another cluster with the same name has a voter that belongs at the address of this node.
+    Claimed {
+        /// The other cluster.
+        cluster: ClusterId,
     },
     /// No link is possible with the process at this address. Reported once per reason.
     Refused {

@@ -14,6 +14,7 @@
 //! * If the log is missing, and the node knew other nodes, it waits too. But if the operator has given it a join list
 //!   of several addresses for this start, these nodes may create a cluster together (`has_lost_its_log`).
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -50,6 +51,7 @@ use crate::supervisor::{ShutdownFlag, Supervisor, child_name};
 use crate::task_history::{HistoryHandle, HistoryThread};
 use crate::violations::Violations;
 use crate::worker::{Duty, Executor, WorkerActor};
+use crate::yield_note::YieldNote;
 use crate::{admission, clock, inbound};
 
 /// The parts of a node that other threads may use.
@@ -156,7 +158,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         links: Arc::clone(&links),
         fatal: fatal.clone(),
         workers: token_workers,
+        voters: watch::Sender::default(),
         violations,
+        yield_note: YieldNote::new(data_directory),
     };
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
@@ -189,6 +193,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     // Step 4: start the async tasks that feed the actors, and send each state machine its first input.
     let role_reports = report_role_to_connector(mastership.subscribe(), connector.clone());
     tokio::spawn(fatal.guard("the watch of this node's role", role_reports));
+    let voter_reports = report_voters_to_connector(views.voters.subscribe(), connector.clone());
+    tokio::spawn(fatal.guard("the watch of the voters", voter_reports));
     let older_node = Arc::new(Notify::new());
     let floor_check = refuse_old_cluster(Arc::clone(&older_node), client.clone(), fatal.clone());
     tokio::spawn(fatal.guard("the check of the cluster version", floor_check));
@@ -286,6 +292,9 @@ fn check_directory_fits(settings: &Settings, durable: &Durable) -> Result<(), St
     if let Some(expected) = token_worker_id(settings).filter(|worker| *worker != durable.node) {
         return Err(StartError::OtherWorker { found: durable.node, expected });
     }
+    if let Some(why) = YieldNote::new(settings.storage.directory()).read() {
+        return Err(StartError::Yielded(why));
+    }
     // A "new successor" is a node that a recovery or a restore has just made the only voter of a new cluster.
     if settings.offer.never_votes && durable.is_new_successor() {
         return Err(StartError::MustVote);
@@ -321,6 +330,7 @@ fn new_replica(settings: &Settings, durable: Durable, now: Nanos) -> Replica {
         speaks: settings.build.speaks,
     };
     let mut replica = Replica::new(config, durable, now).with_cron(settings.cron);
+    replica.listen_before_founding(now + settings.founding_delay);
     if settings.offer.never_votes {
         replica.never_vote();
     }
@@ -419,6 +429,19 @@ async fn report_role_to_connector(
             }
         }
         if mastership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Tells the actor `Connector` the voters, and repeats that after each change.
+async fn report_voters_to_connector(
+    mut voters: watch::Receiver<BTreeSet<NodeId>>,
+    connector: ActorRef<connector::Message>,
+) {
+    loop {
+        let current = voters.borrow_and_update().clone();
+        if connector.cast(connector::Message::Voters(current)).is_err() || voters.changed().await.is_err() {
             return;
         }
     }

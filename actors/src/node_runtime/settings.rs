@@ -32,6 +32,8 @@ pub struct Settings {
     /// True if the node knew other nodes before it restarted. It then belongs to their cluster, even if its own log is
     /// lost.
     pub had_others: bool,
+    /// The time for which the node waits for a call from an existing cluster, before it creates one alone.
+    pub founding_delay: Duration,
     /// Small files that are written next to the log.
     pub notes: NoteFiles,
     /// Addresses at which other nodes listened before the restart. They are asked whether this data directory is a copy
@@ -156,6 +158,9 @@ pub enum StartError {
         /// The address of the running process.
         at: SocketAddr,
     },
+    /// The node has given up the cluster in its data directory. The text has the reason and the remedies.
+    #[error("{0}")]
+    Yielded(String),
     /// The system refused a thread or a timer.
     #[error("the system refused a thread or a timer: {0}")]
     System(#[from] std::io::Error),

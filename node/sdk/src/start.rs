@@ -26,6 +26,7 @@ pub fn node_runtime(error: actors::StartError) -> StartError {
                 "to move the node, stop the process at {at} first; to add a node, use an empty directory and --join \
                  {at}"
             )),
+        actors::StartError::Yielded(why) => Diagnostic::new(Code::DataFolder, why),
         actors::StartError::MustVote => Diagnostic::new(Code::Config, error.to_string())
             .hint("start it without that flag until other nodes vote, or move the directory to a node that may vote"),
         actors::StartError::OtherWorker { .. } => Diagnostic::new(Code::DataFolder, error.to_string())

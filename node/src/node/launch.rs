@@ -187,6 +187,8 @@ impl Node {
             transport: Transport::Tcp { listen, advertise, keyring: plan.keyring.clone(), insecure: plan.is_insecure },
             join: join.clone(),
             is_join_recalled: startup_join_list.is_recalled,
+            // No cluster can have a voter at a port that was chosen just now.
+            founding_delay: if plan.listen.port() == 0 { Duration::ZERO } else { FOUNDING_DELAY },
             // A node that knew other nodes belongs to their cluster, even if its own log is lost.
             had_others: !saved_members.is_empty() || startup_join_list.is_damaged,
             known: saved_members.iter().map(|member| member.link).collect(),
@@ -457,3 +459,7 @@ async fn until_leaving(gossip: impl Future<Output = ()>, node: Weak<dyn NodeAcce
         fatal.raise("the thread of gossip has ended");
     }
 }
+
+/// The time for which a node waits for a call from an existing cluster, before it creates one alone. Voters dial the
+/// address of an absent voter more than ten times a second.
+const FOUNDING_DELAY: Duration = Duration::from_millis(300);

@@ -14,6 +14,7 @@
 //!   busy (F9). The limit is lower while responses are slow (`in_flight_limit.rs`).
 
 mod call;
+mod cluster_choice;
 mod guard;
 mod in_flight_limit;
 mod keepalive;
@@ -23,6 +24,7 @@ mod probes;
 mod session;
 pub(crate) mod timeouts;
 
+pub use cluster_choice::ClusterChoice;
 pub use guard::{GuardPolicy, Validity};
 pub use machine::{CALLS_MAX, Client, PUT_OFF_MAX};
 pub use message::{

@@ -53,6 +53,7 @@
 //! * A node that is not a voter of a genesis accepts it only from an elected leader. A genesis without a leader may
 //!   never become a cluster.
 
+mod alone;
 mod guests;
 mod message;
 mod never_vote;
@@ -78,7 +79,7 @@ pub struct Config {
     pub node: NodeId,
     /// The cluster's name.
     pub name: String,
-    /// The join list, in order. If it is empty, the node creates a cluster immediately and alone.
+    /// The join list, in order. If it is empty, the node creates a cluster alone.
     pub list: Vec<String>,
     /// The number of voters that the cluster should have. It is odd and at most the length of the list.
     pub voters: u8,
@@ -132,6 +133,10 @@ pub struct Founding {
     guests: Guests,
     /// The positions of the join list that an operator has excluded.
     without: BTreeSet<usize>,
+    /// True if this process was in no cluster when it started.
+    has_started_empty: bool,
+    /// The time before which this node creates no cluster alone.
+    listens_until: Nanos,
     /// The time of the next attempt.
     deadline: Nanos,
     /// The time at which a waiting node asks the founder if their join lists are equal.
@@ -168,6 +173,8 @@ impl Founding {
             confirmed,
             guests: Guests::default(),
             without: BTreeSet::new(),
+            has_started_empty: durable.genesis.is_none(),
+            listens_until: Nanos(0),
             deadline: now,
             compares_at,
             has_noted_existing_cluster: false,
@@ -178,6 +185,10 @@ impl Founding {
     /// Handles deadlines that have passed. `leads` is true if this node is an elected leader of its genesis.
     pub fn tick(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
         if now < self.deadline {
+            return;
+        }
+        if now < self.listens_until && self.genesis.is_none() {
+            self.deadline = self.listens_until;
             return;
         }
         // Pass on a genesis if there is one. Otherwise create a cluster alone, or wait for the founder.

@@ -74,6 +74,11 @@ pub enum Input {
     },
     /// Gossip or a link has shown a cluster with the same name. This node must never bootstrap another one.
     ClusterExists,
+    /// Another cluster with the same name has a voter that belongs at this node's address.
+    Claimed {
+        /// The other cluster.
+        cluster: crate::types::ClusterId,
+    },
     /// A client's request, direct or forwarded.
     Request {
         /// The authenticated sender: the client itself, or the node that forwards. For its own client, it is this node.

@@ -451,6 +451,7 @@ impl Replica {
             Input::Applied(applied) => self.on_applied(now, applied, effects),
             // A cluster with this name has been seen, so this node must never bootstrap another one.
             Input::ClusterExists => self.founding.cluster_exists(),
+            Input::Claimed { cluster } => return self.on_claimed(cluster, effects),
             // An operator has ordered the bootstrap without these positions of the join list.
             Input::FoundWithout { places } => {
                 let leads = self.consensus.role() == Role::Leader;

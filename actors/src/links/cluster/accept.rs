@@ -28,7 +28,7 @@ use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
 use super::{SharedLinkState, credentials, files, output, stored, stream, users};
 use crate::links::counts::Dropped;
-use crate::links::{LinkRole, Refusal};
+use crate::links::{LinkEvent, LinkRole, Refusal};
 
 /// Accepts connections until the links are shut down.
 pub(super) async fn run(shared: Arc<SharedLinkState>, listener: TcpListener) {
@@ -176,7 +176,11 @@ async fn exchange(
 
     // Respond, and let the caller decide whether the connection becomes a link.
     let may_link = refusal.is_none() && theirs.node != ours.node;
+    let may_claim = matches!(refusal, Some(Refusal::OtherCluster { .. })) && theirs.role == LinkRole::Node;
     hello::write(&mut stream, &Answer { hello: ours.clone(), refusal }).await?;
+    if may_claim && hello::read::<Decision>(&mut stream).await? == Decision::Claim {
+        shared.table.report(LinkEvent::Claimed { cluster: theirs.cluster });
+    }
     // A process that has dialled itself gets the response, but no link.
     if !may_link || ours.role == LinkRole::Client {
         return Ok(None);

@@ -19,6 +19,9 @@
 //!   node may have thousands of callers.
 //! * Where no process listens yet, a pause is at most an eighth of the time for which the address has been refusing
 //!   connections. So a node that is starting is found soon after it listens.
+//! * At the address of a voter, that pause is at most [`VOTER_PAUSE`]. So a node that starts there with an empty disk
+//!   is called before it creates a cluster of its own.
+//! * A client has links to one cluster only (see [`protocol::client::ClusterChoice`]).
 //! * While there is no response, a new connection is tried every quarter of a second. The kernel repeats the first
 //!   packet of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
 //! * No other link is admitted between the decision for a link and its admission. So if both nodes dial at the same
@@ -38,8 +41,8 @@ use std::time::Duration;
 
 use platform::local_users::PeerUser;
 use platform::partition;
-use protocol::NodeId;
 use protocol::backoff::Backoff;
+use protocol::{ClusterId, NodeId};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -65,9 +68,6 @@ enum DialOutcome {
 }
 
 impl DialOutcome {
-    /// The outcome of a handshake in which one side refuses the other.
-    const INVALID: Self = Self::Failed(LinkFault::Invalid);
-
     fn fault(&self) -> Option<LinkFault> {
         match *self {
             Self::Closed(fault) | Self::Failed(fault) => Some(fault),
@@ -120,6 +120,8 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_
                 let pause = if is_foreign { FOREIGN_PAUSE } else { pause(attempt) };
                 let pause = if is_busy && shared.lacks_log() { pause * BUSY_FACTOR } else { pause };
                 let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
+                let awaits_voter = closed_since.is_some() && shared.voter_addresses.lock().contains(&addr);
+                let pause = if awaits_voter { pause.min(VOTER_PAUSE) } else { pause };
                 wait(&shared, addr, head_start + pause, &mut changes).await;
                 // The other node may have dialled meanwhile.
                 if matches!(next_action(&shared, addr, dialler_id), DialAction::Dial(_)) {
@@ -197,8 +199,7 @@ async fn dial(shared: &Arc<SharedLinkState>, addr: SocketAddr) -> DialOutcome {
         // The process has stopped listening since the connection was made.
         Some(PeerUser::Unknown) => return DialOutcome::Busy,
         Some(user) => {
-            shared.report_refusal(addr, users::refusal(user));
-            return DialOutcome::INVALID;
+            return shared.refuse(addr, users::refusal(user));
         }
         None => {}
     }
@@ -219,16 +220,15 @@ async fn shake_hands(
         Ok(exchanged) => exchanged,
         Err(error) => {
             let Some(why) = hello::refusal(&error) else { return DialOutcome::Busy };
-            shared.report_refusal(addr, why);
-            return DialOutcome::INVALID;
+            let refused = shared.refuse(addr, why);
+            return if security::is_clock_error(&error) { DialOutcome::Failed(LinkFault::Clock) } else { refused };
         }
     };
     let (theirs, their_objection) = (answer.hello, answer.refusal);
 
     // The certificate of the other side must belong to the process that its hello names.
     if let Some(why) = stream.contradicts(&theirs) {
-        shared.report_refusal(addr, why);
-        return DialOutcome::INVALID;
+        return shared.refuse(addr, why);
     }
     // A refusal by a worker, which has joined with a token and lacks the secret, is not reported. Some kinds of refusal
     // make this node stop, and a worker must not be able to cause that.
@@ -243,8 +243,7 @@ async fn shake_hands(
     }
     // Another process has the id of this node.
     if theirs.node == ours.node && theirs.cluster_name == ours.cluster_name {
-        shared.report_refusal(addr, shared.refuse_double(&theirs, addr));
-        return DialOutcome::INVALID;
+        return shared.refuse(addr, shared.refuse_double(&theirs, addr));
     }
 
     // A refusal is worded from the view of the side that found it. So our own is preferred to the one in the response.
@@ -253,13 +252,16 @@ async fn shake_hands(
     let objection = our_objection.or(their_objection).or_else(|| unexpected_node(shared, addr, theirs.node));
     if let Some(why) = objection {
         let is_foreign = matches!(why, Refusal::OtherCluster { .. });
-        shared.report_refusal(addr, why);
-        return if is_foreign { DialOutcome::Foreign } else { DialOutcome::INVALID };
+        if is_foreign && shared.voter_addresses.lock().contains(&addr) {
+            // The next dial repeats the claim if this one is lost.
+            let _ = hello::write(&mut stream, &Decision::Claim).await;
+        }
+        let refused = shared.refuse(addr, why);
+        return if is_foreign { DialOutcome::Foreign } else { refused };
     }
     // The other process is a copy if an earlier process of the same node is still alive at another address.
     if let Some(why) = shared.refuse_copy(&theirs, addr).await {
-        shared.report_refusal(addr, why);
-        return DialOutcome::INVALID;
+        return shared.refuse(addr, why);
     }
 
     // Neither side objects. Decide between this connection and an existing link.
@@ -267,6 +269,12 @@ async fn shake_hands(
     // The `Decision` is written while this lock is held. It is a few bytes on an idle stream, so no peer can make that
     // write block.
     let _admission = shared.admission.lock().await;
+    if ours.role == LinkRole::Client && !shared.may_use(addr, theirs.cluster) {
+        if theirs.cluster != ClusterId::NONE {
+            shared.report_refusal(addr, Refusal::OtherCluster { theirs: theirs.cluster });
+        }
+        return DialOutcome::Failed(LinkFault::OtherNode);
+    }
     // An existing link stays if it leads to a later incarnation, or to the same one and is not stalled. `Leave` then
     // tells the other side that the new connection is closed.
     let old = shared.table.link(node).filter(|link| link.peer.incarnation >= theirs.incarnation);
@@ -275,7 +283,7 @@ async fn shake_hands(
         return DialOutcome::Settled(node);
     }
     if hello::write(&mut stream, &Decision::Link).await.is_err() {
-        return DialOutcome::INVALID;
+        return DialOutcome::Busy;
     }
 
     // The connection becomes the link, and replaces a stalled one.
@@ -358,6 +366,37 @@ impl SharedLinkState {
         }
     }
 
+    /// Returns true if this client may use the node of `cluster` at `addr`. If it chooses another cluster than before,
+    /// it closes its links to the earlier one.
+    fn may_use(&self, addr: SocketAddr, cluster: ClusterId) -> bool {
+        // A host name may have an IPv4 and an IPv6 address, and its node may listen at only one of them.
+        let (ipv4, ipv6): (Vec<SocketAddr>, Vec<_>) = self.targets.lock().keys().copied().partition(|it| it.is_ipv4());
+        let mut choice = self.choice.lock();
+        // Links that opened before their nodes had a cluster have made no choice, but their frames have named it.
+        let in_use = self.table.peers_cluster();
+        if choice.chosen().is_none() && in_use != ClusterId::NONE {
+            choice.found(addr, in_use, ipv4.len().max(ipv6.len()));
+        }
+        if cluster == ClusterId::NONE {
+            return choice.chosen().is_none();
+        }
+        let earlier = choice.chosen().copied();
+        let may_use = choice.found(addr, cluster, ipv4.len().max(ipv6.len()));
+        if may_use && earlier != Some(cluster) {
+            for link in self.table.links().iter().filter(|link| link.peers_cluster.get() != Some(&cluster)) {
+                self.table.close(link, Closed::OtherCluster);
+            }
+        }
+        may_use
+    }
+
+    /// Reports the reason why one side refuses the other, and returns the outcome of the dial.
+    fn refuse(&self, addr: SocketAddr, why: Refusal) -> DialOutcome {
+        let fault = LinkFault::of(&why);
+        self.report_refusal(addr, why);
+        DialOutcome::Failed(fault)
+    }
+
     /// Reports the reason why an address cannot be used, if it is new.
     fn report_refusal(&self, addr: SocketAddr, why: Refusal) {
         if let Some(target) = self.targets.lock().get_mut(&addr)
@@ -404,6 +443,9 @@ const BUSY_FACTOR: u32 = 4;
 
 /// The first pause at an address where no process listens. Such an attempt costs only two packets.
 const CLOSED_PAUSE: Duration = Duration::from_millis(2);
+
+/// The longest pause at the address of a voter where no process listens. A new node waits longer for a call.
+const VOTER_PAUSE: Duration = Duration::from_millis(80);
 
 /// Pause after a node of another cluster has answered. If a node of ours replaces it, that node dials this one.
 const FOREIGN_PAUSE: Duration = Duration::from_secs(5);

@@ -72,6 +72,8 @@ pub(super) enum Decision {
     Link,
     /// The dialler closes the stream without making a link.
     Leave,
+    /// The dialler was refused as a node of another cluster, but one of its voters belongs at the dialled address.
+    Claim,
 }
 
 impl Hello {

@@ -23,7 +23,7 @@
 //! * If two nodes dial each other at the same time, both keep the link that the greater NodeId dialled. A half-open
 //!   link, which only one side still has, is replaced by a new one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
@@ -33,6 +33,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::local_users::LocalUsers;
+use protocol::client::ClusterChoice;
 use protocol::{ClusterId, NodeId};
 use ractor::{ActorCell, ActorRef};
 use security::{CertificateName, Keyring, Tls, Warnings, audit, unix_time};
@@ -158,6 +159,10 @@ struct SharedLinkState {
     logged_refusals: Mutex<Warnings>,
     /// The addresses to which this process wants links. Each has a dialler, an async task that connects to it.
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
+    /// The targets that are the addresses of voters.
+    voter_addresses: Mutex<BTreeSet<SocketAddr>>,
+    /// The cluster that this process uses, if it is a client.
+    choice: Mutex<ClusterChoice<SocketAddr, ClusterId>>,
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
     /// The peers that have closed their links, and for which no evidence of death was reported yet.
@@ -246,6 +251,8 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         exchanges: Exchanges::default(),
         logged_refusals: Mutex::default(),
         targets: Mutex::default(),
+        voter_addresses: Mutex::default(),
+        choice: Mutex::default(),
         admission: tokio::sync::Mutex::new(()),
         suspects: Mutex::default(),
         failures: Mutex::default(),
@@ -310,6 +317,10 @@ impl Links for ClusterLinks {
         }
         drop(states);
         self.shared.changed();
+    }
+
+    fn set_voter_addresses(&self, addresses: BTreeSet<SocketAddr>) {
+        *self.shared.voter_addresses.lock() = addresses;
     }
 
     fn peers_cluster(&self) -> ClusterId {
@@ -394,7 +405,7 @@ impl SharedLinkState {
         // Describe the peer, and split the stream: `guard` can close the socket, `ended` reports its end, and `halves`
         // are for reading and writing.
         let addr = theirs.address(from);
-        let Hello { node, incarnation, role, gateway, link: peers_name, .. } = theirs;
+        let Hello { node, incarnation, role, gateway, link: peers_name, cluster, .. } = theirs;
         let peers_gateway = Arc::new(PeerGateway::new(gateway_name(node, incarnation, gateway)));
         let LinkStream { guard, ended, halves } = stream.into_link(peers_gateway.clone());
 
@@ -407,6 +418,9 @@ impl SharedLinkState {
         let dialler = if is_dialled_by_us { ours.node } else { node };
         // `admit` returns `None` if it keeps an existing link instead, for example after both sides have dialled.
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
+        if ours.cluster == ClusterId::NONE && cluster != ClusterId::NONE {
+            link.peers_cluster.get_or_init(|| cluster);
+        }
 
         // The peer is alive, so stop looking for evidence of its death. Then start the monitor, which runs the link.
         // `Fatal::guard` is unrelated to the socket's guard, and stops the node if the task panics.

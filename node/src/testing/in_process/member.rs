@@ -211,6 +211,7 @@ fn runtime_settings(
         // A real node saves the join list and the addresses of other nodes for its next start. A test node starts
         // without such notes.
         is_join_recalled: false,
+        founding_delay: Duration::ZERO,
         had_others: false,
         notes: actors::NoteFiles::default(),
         known: Vec::new(),

@@ -1,6 +1,7 @@
 //! Voters: the nodes that a leader knows, the policy that chooses among them, and the changes of the configuration.
 
 pub(super) mod catch_up;
+mod claims;
 mod crowd;
 pub(super) mod known_nodes;
 pub(super) mod policy;

@@ -68,6 +68,9 @@ impl World {
                 self.crash(at);
             }
             Event::Fatal(why) => self.judge(Err(format!("I0 {} must stop: {why}", self.hosts[at].id))),
+            Event::Yielded { cluster } => {
+                self.judge(Err(format!("I0 {} yields to the cluster {cluster}", self.hosts[at].id)));
+            }
             Event::Violation(violation) => {
                 let (rule, evidence) = (violation.rule, violation.evidence);
                 self.judge(Err(format!("the monitor of {} found {rule:?}: {evidence}", self.hosts[at].id)));
