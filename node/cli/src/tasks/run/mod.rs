@@ -103,7 +103,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     // Submit the task.
     let key = args.submission.key;
     let session = WaitingSession::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
-    let may_repeat = task.retries != Some(0);
+    let has_retries = task.retries != Some(0);
     // A signal that arrives during the submission is handled only after it, because the cancellation needs the task's
     // id.
     let mut interrupts = Interrupts::listen();
@@ -119,7 +119,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
 
     // Print its output until it ends, in which case the first branch returns from this function. Every other outcome
     // means that this program stops waiting early, and yields the exit code or the error for that.
-    let mut printing = TaskPrinter { id, is_fresh, may_repeat, frame: frame.clone() }.start();
+    let mut printing = TaskPrinter { id, is_fresh, has_retries, frame: frame.clone() }.start();
     let early_exit = tokio::select! {
         biased;
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {

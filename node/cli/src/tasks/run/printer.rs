@@ -10,6 +10,9 @@
 //!
 //! # Invariants
 //!
+//! * A file or a pipe gets the stdout of the last attempt only, or the run fails. With retries, stdout is therefore held
+//!   back until the end. Without them, another attempt follows only if a node is lost, and it must then continue the
+//!   part that was printed.
 //! * Stdout gets each byte of an attempt once and in order. After a gap in the log, printing stops until the task's
 //!   result supplies the rest.
 //! * The printed stdout of the last attempt is compared with its result. So a failure to read a log need not be
@@ -39,8 +42,7 @@ pub(super) struct TaskPrinter {
     pub(super) id: TaskId,
     /// False if `--key` has led to a task that existed before. The output of its earlier attempts is then left out.
     pub(super) is_fresh: bool,
-    /// True if the user has asked for retries, and expects the output of several attempts.
-    pub(super) may_repeat: bool,
+    pub(super) has_retries: bool,
     pub(super) frame: CommandFrame,
 }
 
@@ -62,8 +64,6 @@ struct PrintPosition {
     /// The length and the hash of the printed beginning of stdout, by which it is compared with the result.
     stdout: CopiedPrefix,
     stderr_bytes: u64,
-    /// True if stdout has output of an earlier attempt, too.
-    has_earlier: bool,
 }
 
 impl TaskPrinter {
@@ -85,6 +85,7 @@ impl TaskPrinter {
 
     async fn print(&self) -> Result<PrintedTask, Exit> {
         let (cluster, output) = (self.frame.cluster().map_err(|error| self.fail(&error))?, &self.frame.output);
+        let outputs = OutputFetcher::new(cluster.clone(), output, None);
         // In these formats, the command's output is printed as it is. The others print a description of the task.
         let is_raw = matches!(output.format(), Format::Table | Format::Wide);
         let end = async {
@@ -97,12 +98,12 @@ impl TaskPrinter {
         let live = async { if is_raw { self.follow(&cluster).await } else { Ok(PrintPosition::default()) } };
         let (task, printed) = tokio::try_join!(end, live)?;
         let flaw = if is_raw {
-            self.print_rest(&task, printed, cluster.clone()).await.err()
+            self.print_rest(&task, printed, &outputs).await.err()
         } else {
             task::show(&task, None, &[], output);
             None
         };
-        let returned = OutputFetcher::new(cluster, output, None).fetch_returned(&CommandOutput::of(&task), 0).await;
+        let returned = outputs.fetch_returned(&CommandOutput::of(&task), 0).await;
         Ok(PrintedTask { task: task.into_answer(), flaw: flaw.or(returned.err().map(Diagnostic::from)) })
     }
 
@@ -143,6 +144,9 @@ impl TaskPrinter {
 
     async fn follow_stdout(&self, mut log: LogCursor<'_>, copied: &mut CopiedPrefix) -> Result<(), Exit> {
         let output = &self.frame.output;
+        if !output.has_terminal() && (self.has_retries || copied.bytes > 0) {
+            return Ok(());
+        }
         // The loop ends at an error, at the end of the log, or at the first part that follows missing bytes (`gap`).
         while let Ok(Some(LogPart { gap: 0, bytes, .. })) = log.next().await {
             output.try_bytes(&bytes).map_err(|error| output.unwritten(&error))?;
@@ -172,15 +176,20 @@ impl TaskPrinter {
     }
 
     /// Prints the output that only the result has. Returns an error unless stdout then equals the command's stdout.
-    async fn print_rest(&self, task: &Task, mut printed: PrintPosition, cluster: Cluster) -> Result<(), Diagnostic> {
+    async fn print_rest(
+        &self,
+        task: &Task,
+        mut printed: PrintPosition,
+        outputs: &OutputFetcher,
+    ) -> Result<(), Diagnostic> {
         if task.output.as_ref().is_none_or(String::is_empty) {
             return Ok(());
         }
-        let (id, result, output) = (self.id, CommandOutput::of(task), &self.frame.output);
+        let (result, output) = (CommandOutput::of(task), &self.frame.output);
         self.move_to(task.attempts, Some(task), &mut printed);
 
         // Print the rest of both streams.
-        let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut printed.stdout).await;
+        let fetched = outputs.print_stdout(&result, &mut printed.stdout).await;
         let (offset, bytes) = result.stderr_end();
         self.print_stderr(offset, bytes, &mut printed.stderr_bytes);
 
@@ -190,14 +199,7 @@ impl TaskPrinter {
         lacking.stderr_bytes = 0;
         cut::check_with(task, (lacking != Cut::default()).then_some(lacking), output);
 
-        // Fail if stdout is incomplete, or if a file or a pipe has unexpectedly received the output of two attempts.
-        result.check_whole().and(fetched)?;
-        if printed.has_earlier && !self.may_repeat && !output.has_terminal() {
-            let why = format!("stdout also has the output of an attempt of {id} that was interrupted");
-            return Err(Diagnostic::new(Code::TaskFailed, why)
-                .hint(format!("`tenure task wait {id}` prints only the output of the last attempt")));
-        }
-        Ok(())
+        Ok(result.check_whole().and(fetched)?)
     }
 
     /// Resets the print position for another attempt, and tells the user that it begins, unless the previous attempt
@@ -209,8 +211,10 @@ impl TaskPrinter {
         if printed.attempt > 0 && !task.is_some_and(|task| history::was_handed_back(task, printed.attempt)) {
             self.frame.output.note(format!("{}#{attempt} begins", self.id));
         }
-        let has_earlier = printed.has_earlier || printed.stdout.bytes > 0;
-        *printed = PrintPosition { attempt, has_earlier, ..PrintPosition::default() };
+        (printed.attempt, printed.stderr_bytes) = (attempt, 0);
+        if self.frame.output.has_terminal() {
+            printed.stdout = CopiedPrefix::default();
+        }
     }
 
     fn fail(&self, error: &Diagnostic) -> Exit {
