@@ -55,15 +55,18 @@ fn a_program_that_is_not_seen_as_a_filter_has_a_moment_and_is_not_killed_in_sile
 }
 
 #[test]
-fn a_worker_reports_no_cut_result_in_silence() {
+fn a_command_fails_if_the_end_of_its_output_may_be_missing() {
     let cluster = TestCluster::of_any_size();
-    let (said, script) = (cluster.ledger("said"), "eval \"$(cat)\"");
-    let mut worker = at(&cluster, &["worker", "exec", "script", "--slots=2", "--", "bash", "-c", script]);
-    let _worker = Running(worker.stderr(File::create(said.path()).unwrap()).spawn().unwrap());
-    let tasks = ["exec > >(exec sleep 600 >/dev/null 2>&1)", "sleep 600 &"]
-        .map(|script| out(&ask(&cluster, &["submit", "script", script, "--queue"])));
-    assert_eq!(tasks.each_ref().map(|task| cluster.ended(task).state), [TaskState::Failed, TaskState::Done]);
-    assert!(said.lines().iter().any(|line| line.contains(&format!("{}: the output is cut", tasks[1]))));
+    let _worker = start(&cluster, &["worker", "exec", "script", "--slots=2", "--", "bash", "-c", "eval \"$(cat)\""]);
+    let scripts = ["exec > >(exec sleep 600 >/dev/null 2>&1)", "sleep 600 >/dev/null &"];
+    let tasks = scripts.map(|script| {
+        let payload = json!({ "command": ["bash", "-c", script] }).to_string();
+        [("script", script), ("exec", payload.as_str())]
+            .map(|(kind, input)| out(&ask(&cluster, &["submit", kind, input, "--queue", "--retries=0"])))
+    });
+    for task in tasks.as_flattened().iter().map(|task| cluster.ended(task)) {
+        assert!(task.state == TaskState::Failed && task.message.unwrap().starts_with("the output is cut"));
+    }
 }
 
 #[test]
@@ -164,40 +167,21 @@ fn every_command_that_prints_a_cut_output_says_so() {
     let cluster = TestCluster::of_any_size();
     let lines = cluster.ledger("lines");
     lines.write("1");
-    for (script, words) in [("seq 200000 >&2", "bytes of stderr are missing"), ("sleep 600 2>&- &", "kept stdout open")]
-    {
-        let payload = json!({ "command": ["sh", "-c", script] }).to_string();
-        let waited = ask(&cluster, &["submit", "exec", &payload, "--wait", "--quiet", "-o", "name"]);
-        let mut map = at(&cluster, &["map", "-o", "jsonl", "--", "sh", "-c", script]);
-        let map = map.stdin(File::open(lines.path()).unwrap()).output().unwrap();
-        for told in [&waited, &ask(&cluster, &["task", "get", &out(&waited)]), &map] {
-            assert!(err(told).contains("is cut: ") && err(told).contains(words), "{script}: {}", err(told));
-        }
-        let cut = Cut::parse(&cluster.task(&out(&waited)).output().unwrap()).expect("it is cut");
-        assert_eq!(serde_json::from_slice::<Value>(&map.stdout).unwrap()["cut"], json!(cut));
+    let script = "seq 200000 >&2";
+    let payload = json!({ "command": ["sh", "-c", script] }).to_string();
+    let waited = ask(&cluster, &["submit", "exec", &payload, "--wait", "--quiet", "-o", "name"]);
+    let mut map = at(&cluster, &["map", "-o", "jsonl", "--", "sh", "-c", script]);
+    let map = map.stdin(File::open(lines.path()).unwrap()).output().unwrap();
+    for told in [&waited, &ask(&cluster, &["task", "get", &out(&waited)]), &map] {
+        assert!(err(told).contains("is cut: ") && err(told).contains("bytes of stderr are missing"), "{}", err(told));
     }
+    let cut = Cut::parse(&cluster.task(&out(&waited)).output().unwrap()).expect("it is cut");
+    assert_eq!(serde_json::from_slice::<Value>(&map.stdout).unwrap()["cut"], json!(cut));
+
     let _worker = start(&cluster, &["worker", "exec", "long", "--", "seq", "200000"]);
     let task = cluster.ended(&out(&ask(&cluster, &["submit", "long", "--queue"])));
     assert_eq!((&task.state, task.attempts), (&TaskState::Failed, 1));
     assert!(Cut::parse(&task.output().unwrap()).is_some_and(|cut| cut.stdout_bytes > 0));
-}
-
-#[test]
-fn every_reader_of_a_result_is_told_that_its_program_has_left_stdout_open() {
-    let cluster = TestCluster::of_any_size();
-    let _worker = start(&cluster, &["worker", "exec", "open", "--", "sh", "-c", "echo begin; sleep 600 &"]);
-    let warning = "the output is cut: a background process kept stdout and stderr open, so the end may be missing";
-    let library = cluster.library();
-    let handle = cluster.wait(library.submit_raw("open", "").into_future()).unwrap();
-    let id = handle.id().to_string();
-    for args in [&["submit", "open", "--queue", "--wait"][..], &["task", "wait", &id], &["task", "get", &id]] {
-        let told = ask(&cluster, args);
-        assert!(told.status.success() && out(&told).ends_with("begin") && err(&told).contains(warning), "{told:?}");
-    }
-    for path in ["/v1/tasks".to_owned(), format!("/v1/tasks?ended={id}")] {
-        assert_eq!(cluster.wait(cluster.client.get::<Value>(&path)).unwrap()["tasks"][0]["warning"], warning);
-    }
-    assert_eq!(cluster.wait(handle.warning()), Ok(Some(warning.into())));
 }
 
 #[test]

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
 
-from real_cluster import RealCluster
 from test_cluster import Cluster
 
 import tenure
@@ -29,17 +26,3 @@ class Warnings(Cluster):
             assert [future.result(20) for future in futures] == [None, 2]
             assert client.result("t1") is None and asyncio.run(awaited()) is None
         assert logs.output == [r"WARNING:tenure:t1: cut %s\n\x1b[2J"] * 3
-
-
-class CutOutput(RealCluster):
-    def test_the_submitter_learns_that_an_output_is_cut(self) -> None:
-        words = ["worker", "exec", "cut", "--", "sh", "-c", "echo 1; sleep 60 &"]
-        worker = subprocess.Popen([os.environ["TENURE_BINARY"], *words], stderr=subprocess.DEVNULL)
-        self.stack.callback(worker.wait)
-        self.stack.callback(worker.terminate)
-        with self.assertLogs("tenure", "WARNING") as logs:
-            task = self.client.submit("cut")
-            assert task.result(60) == 1
-            assert list(self.client.map("cut", [None])) == [1]
-        assert ["the output is cut" in line for line in logs.output] == [True, True]
-        assert logs.records[0].getMessage() == f"{task.id}: {task.status()['warning']}"

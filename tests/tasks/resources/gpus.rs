@@ -208,7 +208,7 @@ fn launch(ledger: &Ledger) -> String {
 
 /// Returns a script that leaves a process of another user, and records its id.
 fn stranger(holders: &Ledger) -> String {
-    let start = "setpriv --reuid=65534 sleep 200 &";
+    let start = "setpriv --reuid=65534 sleep 200 >/dev/null 2>&1 &";
     format!("{start} until grep -q sleep /proc/$!/comm; do sleep 0.01; done; {}", holders.append("$!"))
 }
 

@@ -15,7 +15,7 @@ fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
     let cluster = node(&["--memory=1GiB"]);
     let runs = cluster.ledger("runs");
     // The sizes of these processes add up to more than the limit, but they share their pages.
-    let forks = format!("for _ in $(seq 20); do (sleep 600; :) & done; {}", runs.append("forked"));
+    let forks = format!("for _ in $(seq 20); do (sleep 600; :) >/dev/null 2>&1 & done; {}", runs.append("forked"));
     let script = format!("text=$(head -c 4M /dev/zero | tr '\\0' x); {forks}; {}", runs.until_open());
     let neighbour = submit(&cluster, &["--memory=48MiB"], &script);
     cluster.until("the neighbour runs", || runs.lines().len() == 1);

@@ -159,7 +159,14 @@ impl ProcessGroup {
                 written.stderr.add_line(&loss);
             }
         }
+        let has_lost_end = !end.cut.is_empty() && self.background != Background::Kept;
+        let loss = has_lost_end.then(|| {
+            format!("the output is cut: {}; `wait` for background processes, or redirect their output", end.cut)
+        });
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
+        if end.cause == Cause::Exited && end.printed.report.exit_code == Some(0) {
+            end.printed.loss = end.printed.loss.take().or(loss.map(TaskError::retry));
+        }
 
         let keeps_background = self.background == Background::Kept && end.cause == Cause::Exited;
         if keeps_background {
@@ -439,10 +446,12 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&report.stdout), "parent\nchild\n");
     }
 
-    /// Runs a script that prints the id of a process that it leaves behind.
+    /// Runs a script that prints the id of a process that it leaves behind with its stdout, which fails the attempt.
     async fn left_behind(exec: &Exec) -> i32 {
         let output = tokio::time::timeout(Duration::from_secs(120), run(exec)).await.expect("the command has ended");
-        let stdout = Report::parse(&output.unwrap()).unwrap().stdout;
+        let error = output.unwrap_err();
+        assert!(error.is_retryable() && error.message().starts_with("the output is cut"), "{error}");
+        let stdout = Report::parse(&error.into_output()).unwrap().stdout;
         String::from_utf8(stdout).unwrap().trim().parse().unwrap()
     }
 

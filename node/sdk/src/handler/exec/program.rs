@@ -187,16 +187,12 @@ impl Program {
         };
         let end = self.handler.runner.execute(exec, command, io, stop).await?;
 
-        // `cut` says what the captured output lacks: the beginning of a long stdout, or whatever a killed filter, such
-        // as `tee`, had yet to write.
-        if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
+        // An external worker has no files, so it keeps only the end of a long stdout.
+        if end.cut.stdout_bytes > 0 {
             return Err(
                 TaskError::fatal(format!("the result is incomplete: {}", end.cut)).with_output(end.printed.result)
             );
         }
-        // A background process has kept stdout open. Many scripts leave such a process behind, and it prints nothing,
-        // so this is only a warning.
-        let warning = end.cut.stdout_open.then(|| format!("the output is cut: {}", end.cut));
 
         // Report the program's stdout, and the effects that it has written to its file, one JSON value per line.
         let invalid_effects = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
@@ -206,7 +202,7 @@ impl Program {
             lines.collect::<Result<_, _>>().map_err(|error| invalid_effects(error.to_string()))?;
         let (output, output_encoding) = encoded(&end.printed.report.stdout);
         let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
-        Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects, warning })
+        Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects, warning: None })
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) struct CapturedOutput {
     pub(super) result: Bytes,
     /// The message of the failure, if the exit code is not 0.
     pub(super) failure: String,
-    /// The error, if stdout had to be stored in a file and that failed.
+    /// The error, if stdout could not be stored in its file, or if the end of the output may be missing.
     pub(super) loss: Option<TaskError>,
 }
 
