@@ -483,6 +483,8 @@ numbered_in_old_form! {
         pub resources: Resources,
         /// The resources of its attempts that wait for other tasks. Their CPUs are lent to other attempts (M5).
         pub held_by_parents: Resources,
+        /// The module of the function that handles a task kind. A kind without an entry accepts any module.
+        pub modules: BTreeMap<String, String>,
     } and {
         /// True if the node must get no vote.
         1 => pub never_votes: bool,
@@ -505,6 +507,13 @@ numbered_in_old_form! {
 }
 
 impl WorkerOffer {
+    /// Returns true unless the task and the worker each name a module for this kind, and the two differ (D61 in
+    /// `docs/internals/rules.md`).
+    #[must_use]
+    pub fn has_module(&self, kind: &str, module: Option<&str>) -> bool {
+        module.is_none_or(|called| self.modules.get(kind).is_none_or(|defined| defined == called))
+    }
+
     /// Returns the resources that are left while attempts hold `used`. The CPUs of waiting parents count as free.
     #[must_use]
     pub fn free_beside(&self, used: &Resources) -> Resources {

@@ -236,6 +236,8 @@ pub enum Tag {
     Leftover,
     /// The later fencing tokens of a shard's grant.
     LaterTokens,
+    /// The work to which an idempotency key belongs.
+    WorkHash,
 }
 
 /// Returns the hash of the canonical encoding of a value.

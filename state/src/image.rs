@@ -72,7 +72,7 @@ use super::tasks::features::reports::Notes;
 use super::tasks::features::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::features::workflows::WorkflowItem;
 use super::tasks::{
-    Conditions, InDoubtMark, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window,
+    Conditions, InDoubtMark, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window, WorkHash,
 };
 use super::tokens::Token;
 use super::tree::Password;
@@ -351,6 +351,8 @@ pub enum Item {
     IdempotencyFloor(Option<Arc<str>>, Revision),
     /// The fence of a shard's grant, and the further fencing tokens that its holder has taken. Its set comes before.
     LaterTokens(SetId, Fence, LaterTokens),
+    /// The work to which the idempotency key of a task belongs. The tasks, spent keys and the archive come before.
+    WorkHash(TaskId, WorkHash),
 }
 
 /// A record that is about to be written to an image.
@@ -500,6 +502,7 @@ impl ImageRestorer {
             | Item::Acknowledged(..)
             | Item::Pin(..)
             | Item::SpentKey(..)
+            | Item::WorkHash(..)
             | Item::Doubt(..)
             | Item::Workflow(..)
             | Item::Job(..)

@@ -179,7 +179,7 @@ pub use self::tasks::definition::gpus::{GpuOffer, GpuSet};
 pub use self::tasks::definition::header_bytes;
 pub use self::tasks::definition::once_keys::replay_key;
 pub use self::tasks::definition::parents::{Depth, KeeperRoom, Nesting, Parent};
-pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
+pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices, Safeguards};
 pub use self::tasks::definition::resources::Resources;
 use self::tasks::features::schedules::Schedules;
 pub use self::tasks::views::survey::later::{LaterDemand, LaterDemands};

@@ -161,6 +161,8 @@ impl Unfit {
     pub const TOO_SMALL: Self = Self(3);
     /// It offers no slots.
     pub const ZERO_SLOTS: Self = Self(4);
+    /// Its handler for the kind is a function of another module.
+    pub const MODULE: Self = Self(5);
 
     /// An operator has drained it or its node.
     pub const DRAINED: Self = Self(100);

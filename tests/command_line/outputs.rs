@@ -152,7 +152,7 @@ fn a_session_at_the_terminal() {
     // Tasks: a printed id can be used as an argument. A failed task gives exit code 1, an unknown one 5.
     let id = ask(&cluster, &["submit", "tenure.echo", "{\"n\":1}", "--key", "same"]);
     expect(&id, 0);
-    assert_eq!(out(&ask(&cluster, &["submit", "tenure.echo", "{\"n\":2}", "--key", "same"])), out(&id), "a once key");
+    assert_eq!(out(&ask(&cluster, &["submit", "tenure.echo", "{\"n\":1}", "--key", "same"])), out(&id), "a once key");
     let newer = out(&ask(&cluster, &["submit", "tenure.noop"]));
     let ids = |args: &[&str]| out(&ask(&cluster, &[&["task", "ls", "-o", "name"], args].concat()));
     assert_eq!(ids(&[]), format!("{newer}\n{}", out(&id)), "newest first");
@@ -224,10 +224,10 @@ fn bytes_arrive_as_they_were_given() {
     let (first, same, other) = (submit("1"), submit("1"), submit("2"));
     expect(&first, 0);
     assert_eq!((&same.stdout, err(&same)), (&first.stdout, String::new()));
-    assert!(other.stdout == first.stdout && err(&other).contains("keeps its original input"), "{}", err(&other));
-    let foreign = ask(&cluster, &["submit", "--key", "Zürich 7", "--queue", "--wait", "ship"]);
-    assert!(!foreign.status.success() && foreign.stdout.is_empty());
-    assert!(err(&foreign).contains("of the kind `tenure.echo`, so `ship` does not run"), "{}", err(&foreign));
+    for refused in [other, ask(&cluster, &["submit", "--key", "Zürich 7", "--queue", "ship"])] {
+        expect(&refused, 6);
+        assert!(err(&refused).contains("which has another task type or input"), "{}", err(&refused));
+    }
 
     // An unknown task does not end the wait for another one, and a hint repeats the given options.
     let waited = ask(&cluster, &["task", "wait", "t999999", &out(&first)]);

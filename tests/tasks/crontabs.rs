@@ -139,6 +139,9 @@ fn the_schedule_that_an_earlier_release_made_of_a_line_is_replaced() {
 fn a_second_import_names_the_flags_that_change() {
     let user = User::new();
     user.write("a", "@yearly ./dump");
+    for limit in ["x", "y"] {
+        assert!(ask(&user.cluster, &["limit", "set", limit, "--at-once=1"]).status.success());
+    }
     let flags = "a --keep=3d --retries=2 --attempt-timeout=5m --priority=4 --limit=y --limit=x --one-per=db \
                  --tenant=shop --overlap=queue --missed=all";
     for _ in 0..2 {

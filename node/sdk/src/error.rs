@@ -63,6 +63,13 @@ pub enum Error {
         /// The current revision of the key; zero if there is no such key.
         current: Revision,
     },
+    /// The idempotency key of a submission belongs to a task with another type or input. Nothing was submitted.
+    #[error("the idempotency key belongs to {0}, which has another task type or input")]
+    KeyInUse(TaskId),
+    /// The idempotency key of a submission belonged to a dead task with signals that only its replay can receive.
+    /// Nothing was submitted.
+    #[error("the idempotency key belongs to the dead task {0}, which has accepted signals and not received them")]
+    KeyHasSignals(TaskId),
     /// The changes after the given revision are no longer stored. Read the current keys, and watch from their revision.
     #[error("changes up to revision {oldest} are no longer stored")]
     Compacted {
@@ -348,6 +355,10 @@ impl From<Refused> for Error {
                     Self::Quota(in_words(&refusal))
                 }
                 None if refusal.code == RefusalCode::RESULT_LOST => Self::ResultLost(TaskId(refusal.number)),
+                None if refusal.code == RefusalCode::KEY_OF_OTHER_WORK && refusal.number > 0 => {
+                    Self::KeyInUse(TaskId(refusal.number))
+                }
+                None if refusal.code == RefusalCode::KEY_WITH_SIGNALS => Self::KeyHasSignals(TaskId(refusal.number)),
                 None if refusal.code == RefusalCode::SCHEDULE_CHANGED => Self::Conflict { current: Revision(0) },
                 None if refusal.code == RefusalCode::REPLAYED_FOREIGN => Self::Denied(in_words(&refusal)),
                 None => StepRefusal::of(&refusal).map_or_else(|| Self::Invalid(in_words(&refusal)), Self::Step),
@@ -371,7 +382,7 @@ impl From<Error> for Diagnostic {
         let code = match &error {
             Error::NoQuorum { .. } => Code::NoQuorum,
             Error::NotLetIn(_) => Code::WrongCluster,
-            Error::Conflict { .. } => Code::Conflict,
+            Error::Conflict { .. } | Error::KeyInUse(_) | Error::KeyHasSignals(_) => Code::Conflict,
             Error::Compacted { .. } => Code::Compacted,
             Error::SessionExpired { .. } => Code::SessionExpired,
             Error::NoSession(_) => Code::NoSession,
@@ -447,6 +458,12 @@ impl From<Error> for Diagnostic {
                 diagnostic.hint("revision 0 means that there is no such key")
             }
             Error::Conflict { .. } => diagnostic.hint("read the key again before you retry"),
+            Error::KeyInUse(task) => diagnostic.hint(format!(
+                "all task types share their keys, so give this task its own; `tenure task get {task}` shows the other"
+            )),
+            Error::KeyHasSignals(task) => diagnostic.hint(format!(
+                "`tenure task replay {task}` delivers the signals, and `tenure task dead drop {task}` discards them"
+            )),
             Error::Job(refusal) => diagnostic.hint(refusal.hint()),
             Error::Step(refusal) if refusal.code() == Code::Conflict => {
                 diagnostic.hint("`tenure task steps TASK` shows the steps and their values")

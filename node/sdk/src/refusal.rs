@@ -68,6 +68,9 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         RefusalCode::PREFIX_SETTING => "a prefix cannot be empty, and its quota must be at most 1 TiB".into(),
         RefusalCode::MANY_PREFIXES => format!("at most {MAX_PREFIX_QUOTAS} prefixes can have a quota"),
         RefusalCode::KEY_OF_OTHER_WRITE => "the idempotency key was already used for a different request".into(),
+        RefusalCode::KEY_OF_OTHER_WORK => {
+            "two tasks of the batch have the same idempotency key, but another task type or input".into()
+        }
         RefusalCode::RESULT_LOST => format!("the result of {} is lost", TaskId(*number)),
         RefusalCode::NESTED_PREFIX => {
             format!("`{}` has a quota, and one such prefix cannot begin with another", prefix.escape_debug())
@@ -141,6 +144,15 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         RefusalCode::REPLAYED_RIVAL => {
             format!("{} has the same key and has not finished; replay the task after that", TaskId(*number))
         }
+        RefusalCode::REPLAYED_UNDECIDED => format!(
+            "{0} has steps that were not undone and would run again with new idempotency keys; decide about them with \
+             `tenure task replay {0}`",
+            TaskId(*number)
+        ),
+        RefusalCode::REPLAYED_NEEDS => format!(
+            "the task needs {0}, which has no result; replay {0} first, or submit the task without that dependency",
+            TaskId(*number)
+        ),
         RefusalCode::UNSTARTABLE => "a task that a signal starts needs a key, and cannot have dependencies".into(),
         RefusalCode::KEY_OF_OTHER_KIND => {
             format!("the key belongs to {}, which has another task type; cancel it if it is a mistake", TaskId(*number))

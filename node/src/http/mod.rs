@@ -65,7 +65,7 @@ use self::server::entrance::Entrance;
 use self::server::routes::Routes;
 use self::server::socket::Socket;
 use self::server::{listening, outages, socket, streams};
-use self::tasks::{kinds, payloads};
+use self::tasks::kinds;
 use crate::cluster::node_access::NodeAccess;
 use crate::start_errors;
 
@@ -82,8 +82,6 @@ pub(crate) struct SharedHttpState {
     node: Arc<dyn NodeAccess>,
     /// Used to refuse a submission whose task type no worker runs.
     kinds: Arc<kinds::KnownKinds>,
-    /// The hashes of recent task inputs, which reveal an idempotency key that is reused with another input.
-    payloads: Arc<payloads::PayloadHashes>,
     /// Cancelled when the node stops, to end long waits.
     stopping: CancellationToken,
     /// Limits the memory of all request bodies, responses and events.
@@ -108,7 +106,6 @@ impl HttpState {
         let shared = SharedHttpState {
             node,
             kinds: Arc::default(),
-            payloads: Arc::default(),
             streams: streams::Streams::new(streams, stopping.clone()),
             stopping,
             outages: outages::Outages::default(),

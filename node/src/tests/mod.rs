@@ -233,11 +233,10 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
     let sum = client.submit::<Add>((40, 2)).key("sum").await.unwrap();
     assert!(sum.is_fresh());
     assert_eq!(sum.result().await, Ok(42));
-    let again = client.submit::<Add>((1, 1)).key("sum").await.unwrap();
+    let again = client.submit::<Add>((40, 2)).key("sum").await.unwrap();
     assert_eq!((again.id(), again.is_fresh(), again.result().await), (sum.id(), false, Ok(42)));
-    let other = client.submit::<Third>(()).key("sum").await.unwrap();
-    assert_eq!((other.id(), other.is_fresh()), (sum.id(), false));
-    assert!(matches!(other.result().await, Err(Error::Invalid(why)) if why.contains("key `sum`")));
+    assert_eq!(client.submit::<Add>((1, 1)).key("sum").await.err(), Some(Error::KeyInUse(sum.id())));
+    assert_eq!(client.submit::<Third>(()).key("sum").await.err(), Some(Error::KeyInUse(sum.id())));
 
     assert_eq!(client.task_of::<Add>(sum.id()).result().await, Ok(42));
     let mistaken = client.task_of::<Countdown>(sum.id()).result().await;

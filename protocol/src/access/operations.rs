@@ -117,7 +117,11 @@ impl Judge<'_> {
             ) => self.need(Operator, AccessScope::Name(kind)),
             // This decides about tasks that wait for an operator after a restore or a recovery.
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
-            Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
+            Operation::DeclareDefaults(_, defaults) => {
+                self.kinds(defaults.keys())?;
+                let mut safeguards = defaults.values().filter_map(|choices| choices.safeguards.as_ref());
+                safeguards.try_for_each(|safeguards| self.task_limits(&safeguards.limits))
+            }
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
             Operation::ForgetTasks(tasks) | Operation::Erase(tasks) | Operation::RemoveArchived(tasks) => {
                 self.tasks(Operator, tasks)

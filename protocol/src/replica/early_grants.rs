@@ -46,6 +46,7 @@ impl EarlyGrants {
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
             requirements: Requirements {
+                module: options.get(&place).and_then(PackedOptions::module).map(str::to_owned),
                 submitter: options.get(&place).and_then(PackedOptions::submitter).unwrap_or_default().to_owned(),
                 ..Requirements::of(task).for_tenant(options.get(&place).and_then(PackedOptions::tenant))
             },

@@ -2,6 +2,7 @@
 //! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only
 //! voter.
 
+mod calls;
 mod hooks;
 mod inputs;
 mod prefixes;
@@ -62,6 +63,10 @@ impl Player for BareState {
             }
             "retry" => {
                 self.play_retry(&words);
+                assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
+            }
+            "call" => {
+                self.play_call(&words);
                 assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
             }
             "hook" => {
@@ -131,6 +136,9 @@ impl BareState {
                 .collect(),
             build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
             slots: words.named.contains_key("kind").into(),
+            modules: (words.named.get("kind").zip(words.named.get("module")).into_iter())
+                .map(|(kind, module)| ((*kind).to_owned(), (*module).to_owned()))
+                .collect(),
             never_votes: words.named.get("vote") == Some(&"never"),
             ..WorkerOffer::default()
         });

@@ -256,6 +256,7 @@ impl Access {
     fn hide_in_offer(&self, offer: &mut WorkerOffer) {
         offer.kinds.retain(|kind| self.covers(kind));
         offer.shares.retain(|kind, _| self.covers(kind));
+        offer.modules.retain(|kind, _| self.covers(kind));
         // `failing` names a task type that fails on this worker. The two fields below describe which of its tasks fail,
         // so they are removed with it.
         offer.failing.take_if(|failing| !self.covers(&failing.kind));

@@ -182,6 +182,11 @@ impl RefusalCode {
     pub const KEY_OF_OTHER_KIND: Self = Self(248);
     /// A replay would not continue the former child with this [`Refusal::number`], which has finished work.
     pub const FORMER_CHILD: Self = Self(249);
+    /// A replay of the task with this [`Refusal::number`] would repeat a step under a new key, and the request neither
+    /// keeps nor repeats that step.
+    pub const REPLAYED_UNDECIDED: Self = Self(250);
+    /// A replay needs the task with this [`Refusal::number`], which has neither a result nor a replay.
+    pub const REPLAYED_NEEDS: Self = Self(251);
     /// A schedule has changed since the client has read it.
     pub const SCHEDULE_CHANGED: Self = Self(255);
     /// The request adds this [`Refusal::number`] of bytes, so the [`Refusal::prefix`] needs this [`Refusal::quota`].
@@ -196,6 +201,11 @@ impl RefusalCode {
     pub const KEY_OF_OTHER_WRITE: Self = Self(270);
     /// No voter has an intact copy of the archived task with this [`Refusal::number`].
     pub const RESULT_LOST: Self = Self(271);
+    /// The idempotency key of a submission belongs to the task with this [`Refusal::number`], which has another type,
+    /// module or input. The number is zero if the key belongs to an earlier task of the same batch.
+    pub const KEY_OF_OTHER_WORK: Self = Self(272);
+    /// A new task would supersede the dead task with this [`Refusal::number`], which keeps signals for its replay.
+    pub const KEY_WITH_SIGNALS: Self = Self(273);
 }
 
 impl std::fmt::Display for RefusalCode {

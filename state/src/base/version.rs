@@ -70,7 +70,12 @@ impl Operation {
     /// Returns the first cluster version that accepts this operation.
     #[must_use]
     pub fn since(&self) -> Version {
-        match self {
+        let of_hooks = self.hooks_of_tasks().into_iter().map(|hook| hook.task.options.fields_since());
+        let own = match self {
+            Self::SignalWithStart(request) => request.task.options.fields_since(),
+            Self::DeclareDefaults(_, defaults) => {
+                defaults.values().map(|choices| choices.fields_since()).fold(Version::FLOOR, Ord::max)
+            }
             Self::Replay(replay) => replay.fields_since(),
             Self::Idempotent(request) => request.fields_since(),
             Self::Job(_, action) => action.since(),
@@ -113,15 +118,14 @@ impl Operation {
             | Self::Actors(..)
             | Self::DecideHeld(..)
             | Self::Acknowledge(..)
-            | Self::DeclareDefaults(..)
             | Self::Erase(..)
             | Self::Remedy { .. }
             | Self::SetPrefixQuota { .. }
             | Self::RemoveArchived(..)
-            | Self::SignalWithStart(..)
             | Self::Announce(..)
             | Self::Withdraw { .. } => Version::FLOOR,
-        }
+        };
+        of_hooks.fold(own, Ord::max)
     }
 }
 

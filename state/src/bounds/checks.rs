@@ -298,10 +298,11 @@ pub fn check_ttl(ttl: Duration) -> Result<(), Refused> {
 pub fn check_offer(offer: &WorkerOffer) -> Result<(), Refused> {
     check_size(offer.label.len(), MAX_KIND)?;
     check_size(offer.kinds.len(), MAX_KINDS)?;
-    for kind in &offer.kinds {
-        check_size(kind.len(), MAX_KIND)?;
+    check_size(offer.modules.len(), MAX_KINDS)?;
+    for name in offer.kinds.iter().chain(offer.modules.keys()).chain(offer.modules.values()) {
+        check_size(name.len(), MAX_KIND)?;
     }
-    check_labels(offer.old_labels().iter())
+    check_labels(offer.counted_labels().iter())
 }
 
 /// Refuses a submission with too many tasks, or with an invalid one.
@@ -310,7 +311,7 @@ pub fn check_batch(specs: &[TaskSpec]) -> Result<(), Refused> {
     check_tasks(specs)
 }
 
-fn check_labels<'a>(labels: impl ExactSizeIterator<Item = (&'a String, &'a String)>) -> Result<(), Refused> {
+pub(crate) fn check_labels<'a>(labels: impl ExactSizeIterator<Item = (&'a String, &'a String)>) -> Result<(), Refused> {
     check_size(labels.len(), MAX_LABELS)?;
     for (name, value) in labels {
         check_size(name.len(), MAX_KIND)?;

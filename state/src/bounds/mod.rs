@@ -19,6 +19,7 @@ mod quota;
 
 use std::time::Duration;
 
+pub(crate) use self::checks::check_labels;
 pub use self::checks::{check_batch, check_key, check_life, check_size, check_spec, check_ttl, storable};
 pub use self::checks::{check_offer, check_operation, check_query, check_tasks, fitting, unit_of};
 pub use self::checks::{check_parts, max_command};

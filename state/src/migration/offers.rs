@@ -9,6 +9,7 @@
 //! | build | `tenure.build` | `VERSION RELEASE` |
 //! | failing kind | `tenure.failing` | the time, the kind and the message, in three lines |
 //! | share | `tenure.slots KIND` | `NUMBER SLOTS` |
+//! | module | `tenure.module KIND` | the name of the module |
 //! | resource | `tenure.offers NAME` | the amount |
 //! | resource of waiting parents | `tenure.parents NAME` | the amount |
 //! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
@@ -130,6 +131,14 @@ impl WorkerOffer {
 
     /// Returns the labels of the encoded [`Offer`]: the worker's own labels, and its further facts written as labels.
     pub(crate) fn old_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.counted_labels();
+        labels.extend(self.modules.iter().map(|(kind, module)| (format!("{MODULE_PREFIX}{kind}"), module.clone())));
+        labels
+    }
+
+    /// Returns the encoded labels that count against the limit of labels. The modules do not count, because every kind
+    /// may have one.
+    pub(crate) fn counted_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         // If the labels already have this build in another spelling, that spelling is kept.
         if self.build != Build::from_labels(&labels) {
@@ -169,6 +178,8 @@ impl From<Offer> for WorkerOffer {
                 && let Some(share) = parse_share(&value)
             {
                 offer.shares.insert(kind.to_owned(), share);
+            } else if let Some(kind) = name.strip_prefix(MODULE_PREFIX) {
+                offer.modules.insert(kind.to_owned(), value);
             } else if let Some((resource, amount)) = parse_amount(OFFERS_PREFIX, &name, &value) {
                 offer.resources.set(resource, amount);
             } else if let Some((resource, amount)) = parse_amount(PARENTS_PREFIX, &name, &value) {
@@ -296,6 +307,9 @@ const FIELD_PREFIX: &str = "tenure.field ";
 
 /// The beginning of the name of a label that carries a share.
 const SHARE_PREFIX: &str = "tenure.slots ";
+
+/// The beginning of the name of a label that carries the module of a kind.
+const MODULE_PREFIX: &str = "tenure.module ";
 
 /// The beginnings of the names of the labels that carry amounts.
 const OFFERS_PREFIX: &str = "tenure.offers ";

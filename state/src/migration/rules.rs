@@ -223,4 +223,20 @@ rules! {
         /// A backup simply left out a lost file of the archive.
         backups_mark_lost_files,
     }
+    V12 {
+        /// A submission returned the task of its idempotency key, whatever that task's type and input were.
+        ties_keys_to_work,
+        /// A new task with the key of a dead task superseded it, even if that task had signals for its replay.
+        protects_signals_of_dead_tasks,
+        /// The modules in an offer counted as ordinary labels.
+        has_modules,
+        /// A client with other time zone data could move a schedule back to the tick that it had just run.
+        keeps_planned_ticks,
+        /// An attempt could skip any stored step.
+        requires_steps,
+        /// A replay repeated steps under new keys, and ran without a failed dependency, without the caller's consent.
+        refuses_unsafe_replays,
+        /// The attempts of a replay had the replay's own idempotency key.
+        replays_keep_keys,
+    }
 }

@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use crate::bounds::MAX_NODES;
+use crate::bounds::{MAX_NODES, check_labels};
 use crate::nodes::NodeRun;
 use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};
@@ -22,6 +22,9 @@ use crate::{MAX_VOTERS, Refused, State};
 impl State {
     /// Refuses a session for a node's process (`run`) if its offer or its TTL is invalid, or if there is no space.
     pub(crate) fn check_node(&self, run: &NodeRun, ttl: Duration) -> Result<(), Refused> {
+        if !self.rules().has_modules() {
+            check_labels(run.offer.old_labels().iter())?;
+        }
         // First try the ordinary limits: `MAX_NODES` sessions, and `most_offered` bytes for all offers together.
         match self.nodes.check(run, ttl, self.rules().max_offered()) {
             Err(full @ Refused::Quota(_)) if self.rules().reserves_room_for_voters() => {

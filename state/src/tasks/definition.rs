@@ -160,6 +160,12 @@ numbered! {
         /// True if it was ever paused because it could not continue with its steps, so that a client may have replaced
         /// its input. The state sets it.
         55 => pub was_paused: bool,
+        /// The module that defines its function. A worker that has the task type from another module does not get it
+        /// (D61).
+        60, V12 => pub module: Option<String>,
+        /// True if its attempts have the idempotency key of the task in `resumes`, whose work it continues. The state
+        /// sets it.
+        61, V12 => pub inherits_key: bool,
     }
 }
 
@@ -256,6 +262,9 @@ impl Options {
 
         // Check the settings for attempts, and finally the lengths of all names.
         self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
+        if self.chosen.iter().chain(&self.defaults).any(|choices| choices.safeguards.is_some()) {
+            return Err(Refused::Invalid("only a worker declares safeguards".into()));
+        }
         if self.survive_outage > MAX_OUTAGE {
             return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
         }
@@ -265,6 +274,7 @@ impl Options {
             .chain(&self.from_step)
             .chain(&self.kept_steps)
             .chain(&self.submitter)
+            .chain(&self.module)
             .try_for_each(|name| check_size(name.len(), MAX_KIND))
     }
 }

@@ -63,6 +63,7 @@ use self::life::retention::Removal;
 pub use self::life::returned::ReturnedTasks;
 pub use self::life::submission::Submission;
 pub use self::life::waiting::{QueuePosition, TaskQueue, WaitingTasks};
+pub(super) use self::life::work_hashes::WorkHash;
 use self::records::Records;
 use self::records::counts::Counts;
 pub(super) use self::records::counts::Totals;
@@ -119,6 +120,8 @@ pub struct Tasks {
     jobs: Jobs,
     workflows: Workflows,
     archive: Archive,
+    /// The work to which the idempotency key of a task belongs.
+    work_hashes: Table<WorkHash>,
     /// The size of the data that belongs to a task but is stored outside its record, such as steps and checkpoints.
     attachments: Table<AttachmentSize>,
 }

@@ -22,6 +22,7 @@ impl NewTask {
         let session = self.attached_to.as_deref().map(parse::session).transpose();
         task.options.attached_to = session.map_err(|why| Diagnostic::new(Code::Usage, why))?;
         task.options.survive_outage = Duration::from_millis(self.survive_outage_ms.unwrap_or_default());
+        task.options.module.clone_from(&self.module);
         task.options.headers.clone_from(&self.headers);
         task.options.uploads = super::uploads::named_in(&task.spec.kind, &task.spec.payload)?;
         if !self.resources.is_empty() {

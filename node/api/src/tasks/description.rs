@@ -78,6 +78,9 @@ pub struct TaskOptions {
     /// The time for which an attempt keeps running while the cluster has no master, if this option is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
+    /// The module that defines the task's function, if the submission has named one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub module: Option<String>,
     /// For a schedule only: the delay before each run starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_in_ms: Option<u64>,
@@ -107,6 +110,7 @@ impl From<&TaskDefinition> for TaskOptions {
             limits: limits.names.iter().cloned().collect(),
             one_per: limits.one_per.clone(),
             survive_outage_ms: Some(millis(task.options.survive_outage)).filter(|&outage_ms| outage_ms > 0),
+            module: task.options.module.clone(),
             start_in_ms: span_ms(task.plan.start),
             deadline_in_ms: span_ms(task.plan.deadline),
         }

@@ -54,15 +54,15 @@ pub struct Placement {
 #[non_exhaustive]
 pub struct PlacementGroup {
     /// The first placement rule that excludes these workers, or `fits` if no rule does. Some reasons last until an
-    /// operator acts: `kind` (the worker does not run this task type), `label` (it lacks a label), `too-small` (it
-    /// offers less than the task requests), `drained` and `zero-slots`. The other reasons are temporary: `unreachable`,
-    /// `handed-back` (the worker has just handed an attempt back), `slots-taken`, `isolation` (it is reserved for a
-    /// task that may have killed workers), `depth` (its free slots are lent to more deeply nested tasks), `parents`
-    /// (waiting parents hold the resources), `in-use` (running attempts hold them), `earmarked` (they are reserved for
-    /// another task), `no-time-limit` (they are reserved, but a task with a short enough time limit could use them
-    /// first), `failing` (similar tasks fail there and succeed elsewhere), `avoided` (this task has failed there),
-    /// `flapping` (the worker keeps losing contact with the master) and `declined`
-    /// (the worker lacks a directory or file that this command needs).
+    /// operator acts: `kind` (the worker does not run this task type), `module` (its function is from another module),
+    /// `label` (it lacks a label), `too-small` (it offers less than the task requests), `drained` and `zero-slots`. The
+    /// other reasons are temporary: `unreachable`, `handed-back` (the worker has just handed an attempt back),
+    /// `slots-taken`, `isolation` (it is reserved for a task that may have killed workers), `depth` (its free slots are
+    /// lent to more deeply nested tasks), `parents` (waiting parents hold the resources), `in-use` (running attempts
+    /// hold them), `earmarked` (they are reserved for another task), `no-time-limit` (they are reserved, but a task
+    /// with a short enough time limit could use them first), `failing` (similar tasks fail there and succeed
+    /// elsewhere), `avoided` (this task has failed there), `flapping` (the worker keeps losing contact with the master)
+    /// and `declined` (the worker lacks a directory or file that this command needs).
     pub reason: String,
     /// The number of workers.
     pub count: u32,

@@ -21,6 +21,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(options.start_in_ms.map(|span_ms| format!("starts after {}", times::exact(span_ms))));
     words.extend(options.deadline_in_ms.map(|span_ms| format!("deadline {}", times::exact(span_ms))));
     words.extend((*priority != 0).then(|| format!("priority {priority}")));
+    words.extend(options.module.iter().map(|module| format!("module {module}")));
     words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
     words.extend(options.resources.iter().map(|(name, amount)| format!("asks for {}", amount_text(name, *amount))));
     words.extend(limits.iter().map(|name| format!("limit {name}")));

@@ -22,7 +22,6 @@ use api::text::quoted;
 use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, TaskState};
 use protocol::TaskId;
 use sdk::handler::exec;
-use sdk::tasks::once_keys::KeyUse;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -67,8 +66,8 @@ pub struct Args {
 /// The flags that `submit` and `run` have in common.
 #[derive(Debug, clap::Args)]
 pub(super) struct SubmissionArgs {
-    /// Idempotency key: a second submission with the same key returns the first task instead of creating another. With
-    /// --wait, it is an error if that task has a different type
+    /// Idempotency key: a second submission with the same key returns the first task, or fails if its type or input
+    /// differs
     #[arg(long, visible_alias = "idempotency-key")]
     pub(super) key: Option<String>,
     #[command(flatten)]
@@ -193,10 +192,9 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         None if args.wait => return submit_attached(&task, frame, cluster).await,
         None => new_key(&args.kind),
     };
-    let mut recorded = record(&cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
+    let mut recorded = record(&cluster, &NewTask { once_key: Some(key), ..task }).await?;
     let node_note = recorded.note.clone();
     if args.wait {
-        check_kind(&KeyUse { key, kind: args.kind }, &recorded)?;
         node_note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(parse_response_id(&recorded.id)?)], ReturnedFiles::Fetch, frame).await;
     }
@@ -234,15 +232,6 @@ fn has_piped_data() -> bool {
     !stdin.is_terminal()
         && rustix::io::ioctl_fionread(stdin).is_ok_and(|bytes| bytes > 0)
         && platform::system().has_own_stdin()
-}
-
-/// Returns an error if an idempotency key has led to a task of another type.
-pub(super) fn check_kind(key: &KeyUse, recorded: &Recorded) -> Result<(), Diagnostic> {
-    let id = parse_response_id(&recorded.id)?;
-    let Some(found) = &recorded.kind else { return Ok(()) };
-    let Some(why) = key.conflict(id, found) else { return Ok(()) };
-    Err(Diagnostic::new(Code::Conflict, why)
-        .hint("idempotency keys are shared by all task types, so use a different --key"))
 }
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is

@@ -26,7 +26,6 @@ use crate::handler::task;
 use crate::handler::task::TaskHandler;
 use crate::tasks::details;
 use crate::tasks::hooks::Hook;
-use crate::tasks::once_keys::KeyUse;
 use crate::tasks::schedules::unix_time;
 use crate::tasks::signals::{encode_signal, signal_with_start};
 
@@ -76,17 +75,9 @@ pub struct Handle<T> {
     task: TaskId,
     /// True if the submission that returned this handle has created the task.
     is_fresh: bool,
-    expected: Option<Expected>,
+    /// The task type that the caller has named, with [`Client::task_of`].
+    expected: Option<&'static str>,
     decode: Decode<T>,
-}
-
-/// The task type that a handle expects of a task that it has not created.
-#[derive(Clone, Debug)]
-enum Expected {
-    /// The key of this submission has led to an earlier task.
-    Submitted(KeyUse),
-    /// The caller has named the task type, with [`Client::task_of`].
-    Named(&'static str),
 }
 
 /// A function that converts the output of a task into the type that the caller expects.
@@ -200,8 +191,7 @@ impl Client {
     /// different task type, [`Handle::result`] returns an error.
     #[must_use]
     pub fn task_of<H: TaskHandler<Output: DeserializeOwned>>(&self, task: TaskId) -> Handle<H::Output> {
-        let expected = Some(Expected::Named(H::NAME));
-        Handle { client: self.clone(), task, is_fresh: false, expected, decode: from_json }
+        Handle { client: self.clone(), task, is_fresh: false, expected: Some(H::NAME), decode: from_json }
     }
 }
 
@@ -211,15 +201,17 @@ impl<T> Submit<T> {
         H: TaskHandler<Output = T>,
         T: DeserializeOwned,
     {
-        let task = serde_json::to_vec(input)
+        // A repeated submission must have the same bytes, so hash maps are sorted.
+        let task = serde_json::to_vec(&crate::canonical::Sorted(input))
             .map(|payload| TaskSpec::new(H::NAME, payload).into())
             .map_err(|error| Error::Codec(format!("cannot convert the input to JSON: {error}")));
         Self { client, task, decode: from_json }
     }
 
     /// Sets an idempotency key, which makes it safe to repeat the submission. A second submission with the same key
-    /// returns the first task instead of creating a new task, even if the input differs. The key stays in effect until
-    /// an hour after the task has finished, or for the retention period that you set with [`keep`](Self::keep).
+    /// returns the first task instead of creating a new task, or fails with [`Error::KeyInUse`] if its type or input
+    /// differs. The key stays in effect until an hour after the task has finished, or for the retention period that you
+    /// set with [`keep`](Self::keep).
     ///
     /// Idempotency keys are global, not per task type. If the key belongs to a task of a different type,
     /// [`Handle::result`] returns an error.
@@ -366,9 +358,9 @@ impl<T> Submit<T> {
         self.with(|task| task.plan.any_end = true)
     }
 
-    /// Applies the limit with this name to the task. Use [`Client::set_limit`] to set the limit; until you do, the name
-    /// has no effect. A task that is waiting for a limit does not occupy a worker's slot. Call this method repeatedly
-    /// to apply up to 16 limits.
+    /// Applies the limit with this name to the task. The submission fails unless [`Client::set_limit`] has set it. A
+    /// task that is waiting for a limit does not occupy a worker's slot. Call this method repeatedly to apply up to
+    /// 16 limits.
     pub fn limit(self, name: impl Into<String>) -> Self {
         self.with(|task| {
             task.plan.limits.names.insert(name.into());
@@ -502,19 +494,11 @@ impl<T: 'static> IntoFuture for Submit<T> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let Self { client, task, decode } = self;
-            let task = task?;
-            let key = KeyUse::of(&task.spec);
-            let submitted = client.record(vec![task]).await?;
+            let submitted = client.record(vec![task?]).await?;
             let first = submitted
                 .first()
                 .ok_or_else(|| Error::Codec("the cluster's response to the submission contains no task".into()))?;
-            Ok(Handle {
-                client,
-                task: first.task,
-                is_fresh: first.fresh,
-                expected: key.filter(|_| !first.fresh).map(Expected::Submitted),
-                decode,
-            })
+            Ok(Handle { client, task: first.task, is_fresh: first.fresh, expected: None, decode })
         })
     }
 }
@@ -551,11 +535,13 @@ impl<T> Handle<T> {
     /// Waits until the task has finished, and decodes its output. If a task type is expected, the first query does not
     /// wait, so that a task of another type is reported immediately.
     async fn await_output(&self) -> Result<T, Error> {
-        let mut unchecked = self.expected.as_ref();
+        let mut unchecked = self.expected;
         loop {
             match self.client.wait(self.task, if unchecked.is_some() { Duration::ZERO } else { SLICE }).await {
-                Ok(task) => match unchecked.take().and_then(|expected| expected.conflict(task.id, &task.kind)) {
-                    Some(why) => return Err(Error::Invalid(why)),
+                Ok(task) => match unchecked.take().filter(|expected| *expected != task.kind) {
+                    Some(kind) => {
+                        return Err(Error::Invalid(format!("{} has the kind `{}`, not `{kind}`", task.id, task.kind)));
+                    }
                     None if task.state.is_final() => return outcome(task.state).and_then(self.decode),
                     None => {}
                 },
@@ -602,15 +588,6 @@ impl<T> Handle<T> {
     /// [`Error::Ended`] if the task has already finished; see [`Error`].
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<(), Error> {
         self.client.write(Operation::Cancel { task: self.task, reason: reason.into() }).await.map(drop)
-    }
-}
-
-impl Expected {
-    fn conflict(&self, task: TaskId, found: &str) -> Option<String> {
-        match self {
-            Self::Submitted(key) => key.conflict(task, found),
-            Self::Named(kind) => (*kind != found).then(|| format!("{task} has the kind `{found}`, not `{kind}`")),
-        }
     }
 }
 

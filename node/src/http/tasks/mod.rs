@@ -14,7 +14,6 @@ pub(crate) mod kinds;
 pub(crate) mod limits;
 mod outputs;
 pub(crate) mod pauses;
-pub(crate) mod payloads;
 pub(crate) mod schedules;
 mod steps;
 pub(crate) mod task;

@@ -30,7 +30,7 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
 use sdk::tasks::explanation::ExplanationFacts;
-use sdk::tasks::once_keys::{KeyUse, note_if_unsuccessful};
+use sdk::tasks::once_keys::note_if_unsuccessful;
 use sdk::tasks::search::{Purge, Purged, Removed};
 use sdk::tasks::{attached, details, explanation, search};
 use security::audit;
@@ -64,21 +64,13 @@ async fn submit(
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
     let once_key = task.once_key;
-    let payload = once_key.is_some().then(|| definition.spec.payload.clone());
-    let (mut submitted, mut answers) = state.submit(&headers, vec![definition]).await?;
-    // One task was submitted, so each of the two lists has one element.
-    let (first, RecordedTask { id, fresh, kind, state: earlier, note }) = submitted
-        .pop()
-        .zip(answers.pop())
-        .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
+    let RecordedTask { id, fresh, kind, state: earlier, note } =
+        state.submit(&headers, vec![definition]).await?.pop().ok_or_else(|| {
+            Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task")
+        })?;
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
-    // The idempotency key may belong to an earlier task with a different input. `payloads` has the earlier hashes.
-    let has_other_input = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
-    let ignored = has_other_input.then(|| {
-        format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")
-    });
-    let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note: note.or(ignored) };
+    let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note };
     Ok(CustomResponse::new(recorded).status(status).headers(location))
 }
 
@@ -90,7 +82,7 @@ async fn submit_batch(
 ) -> HandlerResult<CustomResponse<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     let definitions = state.definitions(tasks, |place| format!("task {place} of the batch")).await?;
-    let (_, tasks) = state.submit(&headers, definitions).await?;
+    let tasks = state.submit(&headers, definitions).await?;
     let status = if tasks.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
     Ok(CustomResponse::new(RecordedTasks { schema: Schema, tasks }).status(status))
 }
@@ -223,41 +215,29 @@ impl HttpState {
         if stale::is_requested(headers) { client.stale() } else { client }
     }
 
-    /// Records tasks, and returns them and their responses.
-    async fn submit(
-        &self,
-        headers: &HeaderMap,
-        tasks: Vec<TaskDefinition>,
-    ) -> HandlerResult<(Vec<Submitted>, Vec<RecordedTask>)> {
-        let keys = tasks.iter().map(|task| KeyUse::of(&task.spec)).collect();
+    /// Records tasks, and returns their responses.
+    async fn submit(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> HandlerResult<Vec<RecordedTask>> {
         let submitted = self.record(headers, tasks).await?;
         let mut answers: Vec<_> = submitted.iter().map(task_answer::recorded).collect();
         if submitted.iter().any(|one| !one.fresh) {
-            Box::pin(self.add_earlier(headers, &submitted, keys, &mut answers)).await;
+            Box::pin(self.add_earlier(headers, &submitted, &mut answers)).await;
         }
-        Ok((submitted, answers))
+        Ok(answers)
     }
 
     /// Adds the type, the state and a note to the responses for tasks whose idempotency key already belonged to an
     /// earlier task.
-    async fn add_earlier(
-        &self,
-        headers: &HeaderMap,
-        submitted: &[Submitted],
-        keys: Vec<Option<KeyUse>>,
-        answers: &mut [RecordedTask],
-    ) {
+    async fn add_earlier(&self, headers: &HeaderMap, submitted: &[Submitted], answers: &mut [RecordedTask]) {
         let earlier: Vec<_> = submitted.iter().filter(|one| !one.fresh).map(|one| one.task).collect();
         // The tasks are recorded, so the request must not fail because of this read.
         let found = self.report_reader(headers).timeout(SEARCH_MAX).describe(&earlier).await.unwrap_or_default();
         let found: BTreeMap<_, _> = found.iter().flatten().map(|it| (it.task, it)).collect();
-        for ((one, key), answer) in submitted.iter().zip(keys).zip(answers) {
+        for (one, answer) in submitted.iter().zip(answers) {
             if let Some(&earlier) = found.get(&one.task).filter(|_| !one.fresh) {
                 // The earlier task may have a kind outside the prefix of the client's token. It then stays hidden.
                 let visible = Some(earlier).filter(|it| admission::covers(&it.definition.spec.kind));
                 let kind = visible.map_or(HIDDEN, |it| it.definition.spec.kind.as_str());
-                let conflict = key.and_then(|key| key.conflict(one.task, kind));
-                answer.note = conflict.or_else(|| visible.and_then(note_if_unsuccessful));
+                answer.note = visible.and_then(note_if_unsuccessful);
                 (answer.kind, answer.state) = (Some(kind.to_owned()), visible.map(|it| TaskState::from(it.stage)));
             }
         }

@@ -20,8 +20,8 @@ use api::endpoint::UnparsedBody;
 use api::parse;
 use api::tasks::workers;
 use api::types::{
-    AttemptSettings, HeldAttempt, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Schema, Task, TaskEventKind,
-    Worker, Workers, millis,
+    AttemptSettings, HeldAttempt, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Safeguards, Schema, Task,
+    TaskEventKind, Worker, Workers, millis,
 };
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
@@ -29,8 +29,8 @@ use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::sorting::CollectTree as _;
 use protocol::state::{
-    KindDefaults, Operation, Options, OutsideAttempts, OutsideView, Program, Query, Resources, Runner, TaskSpec,
-    WorkerOffer,
+    KindDefaults, Operation, Options, OutsideAttempts, OutsideView, Program, Query, Resources, Runner, TaskLimits,
+    TaskSpec, WorkerOffer,
 };
 use protocol::worker::Moved;
 use protocol::{Fence, Incarnation, NodeId, TaskId};
@@ -76,12 +76,29 @@ async fn register(
     body: UnparsedBody<NewWorker>,
 ) -> HandlerResult<CustomResponse<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
-    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, resources, gpu_ids, defaults, can_move, resume } =
-        read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
+    let NewWorker {
+        kinds,
+        slots,
+        ttl_ms,
+        name,
+        host,
+        pid,
+        labels,
+        resources,
+        gpu_ids,
+        defaults,
+        modules,
+        safeguards,
+        can_move,
+        resume,
+    } = read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
     for kind in &kinds {
         admission::allow_running(kind)?;
     }
-    let defaults = checked_defaults(defaults, &kinds)?;
+    check_offered("defaults", defaults.keys(), &kinds)?;
+    check_offered("modules", modules.keys(), &kinds)?;
+    check_offered("safeguards", safeguards.keys(), &kinds)?;
+    let defaults = checked_defaults(defaults, safeguards)?;
     let (resources, gpu_ids) = checked_resources(resources, gpu_ids)?;
 
     // Check that this node can take the worker.
@@ -102,6 +119,7 @@ async fn register(
         kinds: kinds.into_iter().collect(),
         labels,
         resources,
+        modules,
         ..WorkerOffer::default()
     };
     let program = Program {
@@ -139,17 +157,35 @@ async fn register(
     Ok(CustomResponse::new(answer).status(StatusCode::CREATED))
 }
 
-/// Returns the defaults of a worker with these kinds, as the cluster records them.
-fn checked_defaults(given: BTreeMap<String, AttemptSettings>, kinds: &[String]) -> Result<KindDefaults, Diagnostic> {
+/// Refuses a field of a registration that has settings for a kind which the worker does not offer.
+fn check_offered<'a>(
+    field: &str,
+    mut named: impl Iterator<Item = &'a String>,
+    kinds: &[String],
+) -> Result<(), Diagnostic> {
+    let Some(kind) = named.find(|kind| !kinds.contains(kind)) else { return Ok(()) };
+    let why = format!("`{field}` has the kind `{}`, which is not in `kinds`", kind.escape_debug());
+    Err(Diagnostic::new(Code::Invalid, why))
+}
+
+/// Returns the defaults and the safeguards of a worker, as the cluster records them.
+fn checked_defaults(
+    given: BTreeMap<String, AttemptSettings>,
+    safeguards: BTreeMap<String, Safeguards>,
+) -> Result<KindDefaults, Diagnostic> {
     let mut defaults = KindDefaults::new();
     for (kind, settings) in given {
-        if !kinds.contains(&kind) {
-            let why = format!("`defaults` has the kind `{}`, which is not in `kinds`", kind.escape_debug());
-            return Err(Diagnostic::new(Code::Invalid, why));
+        defaults.insert(kind, settings.choices()?);
+    }
+    for (kind, Safeguards { at_most_once, limits, one_per }) in safeguards {
+        let limits = TaskLimits { names: limits.into_iter().collect(), one_per };
+        if at_most_once || !limits.is_empty() {
+            let safeguards = protocol::state::Safeguards { is_at_most_once: at_most_once, limits };
+            defaults.entry(kind).or_default().safeguards = Some(Box::new(safeguards));
         }
-        let choices = settings.choices()?;
+    }
+    for choices in defaults.values() {
         choices.check().map_err(Error::from)?;
-        defaults.insert(kind, choices);
     }
     Ok(defaults)
 }

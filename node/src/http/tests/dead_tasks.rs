@@ -165,6 +165,7 @@ async fn the_input_of_a_task_is_shown_until_it_is_done() {
 #[tokio::test]
 async fn a_task_shows_the_options_that_it_was_submitted_with() {
     let fixture = fixture();
+    fixture.once(Request::new(Method::PUT, "/v1/limits/db").json(&json!({ "at_once": 1 }))).await.unwrap();
     let options = json!({
         "delivery": "at-least-once", "retries": 7, "backoff_ms": 250, "timeout_ms": 9_000, "priority": -2,
         "keep_ms": 7_200_000, "needs": { "gpu": "1" }, "limits": ["db"], "one_per": "customer-17",

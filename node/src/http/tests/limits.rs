@@ -45,7 +45,10 @@ async fn a_schedule_and_a_replay_keep_the_limits_of_their_tasks() {
     let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
     let waiting = async || fixture.get("/v1/limits/ceph").await["waiting"].clone();
     let schedule = json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "limits": ["ceph"] } });
-    fixture.once(Request::new(Method::PUT, "/v1/schedules/copy").json(&schedule)).await.unwrap();
+    let define = || fixture.once(Request::new(Method::PUT, "/v1/schedules/copy").json(&schedule));
+    assert!(define().await.unwrap_err().message.contains("there is no limit `ceph`"));
+    fixture.once(Request::new(Method::PUT, "/v1/limits/ceph").json(&json!({ "at_once": 1 }))).await.unwrap();
+    define().await.unwrap();
     fixture.post("/v1/schedules/copy/run", json!({})).await.unwrap();
     assert_eq!(waiting().await, 1);
     fixture.toy.finish(worker, TaskId(1), Outcome::Failed { message: "no".into(), retry: false, output: "".into() });

@@ -199,31 +199,29 @@ async fn any_text_can_be_a_once_key() {
     let same = in_body("").await.unwrap();
     assert_eq!((tasks, &same["id"], &same["fresh"]), (vec![true; 3], &json!("t1"), &json!(false)));
     assert!(same.get("note").is_none(), "{same}");
-    let other = in_body("other").await.unwrap();
-    let ignored = "task t1 has this idempotency key: it keeps its original input, and the new input is ignored";
-    assert_eq!(other["note"], ignored);
+    let other = in_body("other").await.unwrap_err();
+    assert!(other.code == Code::Conflict && other.message.contains("belongs to t1,"), "{}", other.message);
 }
 
 #[tokio::test]
-async fn a_once_key_of_another_kind_gets_a_note() {
+async fn a_once_key_of_another_kind_is_refused() {
     let fixture = fixture();
     let task = |kind: &str| json!({ "kind": kind, "once_key": "k", "queue": true });
-    let tasks = ["charge", "charge", "ship"].map(task);
-    let batch = fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
-    let note = "the idempotency key `k` belongs to t1 of the kind `charge`, so `ship` does not run";
-    assert_eq!(batch["tasks"][0], json!({ "id": "t1", "fresh": true }));
-    assert_eq!(batch["tasks"][1], json!({ "id": "t1", "fresh": false, "kind": "charge", "state": "pending" }));
-    assert_eq!((&batch["tasks"][2]["kind"], &batch["tasks"][2]["note"]), (&json!("charge"), &json!(note)));
-    assert_eq!(fixture.post("/v1/tasks", task("ship")).await.unwrap()["note"], note);
+    let batch = |kinds: [&str; 2]| fixture.post("/v1/tasks:batch", json!({ "tasks": kinds.map(task) }));
+    assert_eq!(batch(["charge", "ship"]).await.unwrap_err().code, Code::Invalid);
+    let recorded = batch(["charge", "charge"]).await.unwrap();
+    assert_eq!(recorded["tasks"][0], json!({ "id": "t1", "fresh": true }));
+    assert_eq!(recorded["tasks"][1], json!({ "id": "t1", "fresh": false, "kind": "charge", "state": "pending" }));
+    assert_eq!(fixture.post("/v1/tasks", task("ship")).await.unwrap_err().code, Code::Conflict);
 }
 
 #[tokio::test]
 async fn a_once_key_does_not_tell_the_kind_of_another_team() {
     let teams = TwoTeams::new().await;
     unlimited(&teams.fixture).submit_raw("bravo.job", "").key("alpha.shared").await.unwrap();
-    let answer = teams.ask(r#"POST /v1/tasks {"kind": "alpha.job", "once_key": "alpha.shared"}"#).await;
-    assert!(answer["kind"] == "(hidden)" && !answer.to_string().contains("bravo"), "{answer}");
-    assert_eq!(answer["state"], Value::Null);
+    let request = r#"POST /v1/tasks {"kind": "alpha.job", "once_key": "alpha.shared"}"#;
+    let answer = teams.send(protocol::access::ClientRole::Submitter, request).await;
+    assert!(answer.contains("conflict") && !answer.contains("bravo"), "{answer}");
 }
 
 #[tokio::test]

@@ -385,6 +385,12 @@ impl History {
             }
         };
         self.answered += 1;
+        if let (Kind::Submit { is_once: true, .. }, Answer::Refused(Refused::Coded(refusal))) = (&kind, answer)
+            && refusal.code == RefusalCode::KEY_OF_OTHER_WORK
+        {
+            self.is_undone(&kind);
+            return Ok(());
+        }
         if begin >= self.timed_from && matches!(kind, Kind::Put { .. }) {
             self.slowest = self.slowest.max(end - begin);
         }
@@ -516,7 +522,10 @@ impl History {
                 (spec.delivery, spec.retries) = (Delivery::AtMostOnce, 0);
             }
             if is_once {
-                spec.once_key = Some(format!("once-{}", dice.between(0, 30)));
+                // Every task has its own input. So a chosen key ends in a conflict, and a random one in a duplicate.
+                let number = dice.between(0, 30);
+                let key = if number < 5 { format!("once-{number}") } else { format!("{kind}#auto-{number:032x}") };
+                spec.once_key = Some(key);
             }
             tokens.push(token(&spec.payload));
             deliveries.push(spec.delivery);

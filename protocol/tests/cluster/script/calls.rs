@@ -20,7 +20,8 @@ impl Stage {
         let label = |name: &&str| if *name == "outside" { (*name).into() } else { format!("n{}", self.host(name) + 1) };
         let place = words.named.get("at").map(label);
         let is_once = words.named.get("run") == Some(&"once");
-        let key = words.named.get("key").map(|key| (*key).to_owned());
+        // The key has the form of a client's random key, because each submission has another input.
+        let key = words.named.get("key").map(|key| format!("{kind}#auto-{:0>32}", state::text::hex(key.as_bytes())));
         let timeout = Duration::from_millis(words.number("timeout", 0));
         let outage = Duration::from_nanos(words.named.get("survive").copied().map_or(0, span));
         let count = names.len() as u64;

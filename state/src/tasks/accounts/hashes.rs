@@ -24,6 +24,7 @@ impl Tasks {
             self.workflows.digest(),
             self.archive.digest(),
             self.attachments.digest(),
+            self.work_hashes.digest(),
         ];
         parts.into_iter().fold(self.records.digest(), u64::wrapping_add)
     }

@@ -39,7 +39,8 @@ impl Tasks {
             .chain(self.uploads.into_items())
             .chain(self.pins.into_items())
             .chain(self.attachments.into_rows().map(|(task, row)| Item::Attachments(task, row.bytes)))
-            .chain(self.archive.into_items());
+            .chain(self.archive.into_items())
+            .chain(self.work_hashes.into_rows().map(|(task, hash)| Item::WorkHash(task, hash)));
         tasks.chain(rows.chain(self.permits.into_items()).map(ImageEntry::Item))
     }
 
@@ -89,6 +90,7 @@ impl Tasks {
             Item::Acknowledged(task) => self.add_acknowledged(task),
             Item::Pin(follower, task) => self.pin(follower, task),
             Item::SpentKey(task, key, end) => self.add_spent_key(task, key, end),
+            Item::WorkHash(task, hash) => self.restore_work_hash(task, hash),
 
             // After a restore or a recovery, the mark that the lost cluster may have run this task.
             Item::Doubt(task, mark) => self.mark_in_doubt(task, mark),

@@ -239,6 +239,7 @@ impl Tasks {
         let stage = stored.stage();
         // True if a client has acknowledged that it has the result, and no dependent task pins the record.
         let is_acknowledged = self.acknowledged.may_evict(task, stage);
+        let work_hash = self.work_hashes.get(&task).copied();
         let Some(record) = self.remove(task, cause) else { return false };
         let (term, ended) = (term_of(&record, of_parent), record.ended().expect("only an ended task is removed"));
 
@@ -254,6 +255,7 @@ impl Tasks {
         let may_free_key_early =
             is_acknowledged && record.taken_key().is_some_and(|key| self.lacks_room_for_key(key, pressure));
         self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);
+        self.keep_work_hash(&record, work_hash);
 
         // The archive stores the record and its rows as a snapshot would encode them, each as one frame of the file.
         let entries = stored.into_entries().chain(rows.into_iter().map(ImageEntry::Item));

@@ -96,6 +96,7 @@ impl Tasks {
         if let Some(row) = self.archive.keys.rows.remove(&task) {
             self.archive.keys.expiring.remove(&(row.until, task));
             self.records.free_key(&row.key);
+            self.work_hashes.remove(&task);
         }
     }
 
@@ -122,8 +123,10 @@ impl Tasks {
         // If memory is short, the key of an at-least-once task expires early, as in `keep_archived_key`.
         let row = self.archive.keys.rows.get(&task).filter(|row| row.delivery == Delivery::AtLeastOnce);
         if let Some(row) = row.filter(|row| self.lacks_room_for_key(&row.key, pressure)).cloned() {
-            self.free_archived_key(task);
-            self.add_archived_key(task, ArchivedKey { until: row.until.min(pressure.now + SPENT_KEEP), ..row });
+            let (keys, until) = (&mut self.archive.keys, row.until.min(pressure.now + SPENT_KEEP));
+            keys.expiring.remove(&(row.until, task));
+            keys.expiring.insert((until, task));
+            keys.rows.insert(&task, ArchivedKey { until, ..row });
         }
         true
     }

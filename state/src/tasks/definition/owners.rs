@@ -49,10 +49,11 @@ macro_rules! owners {
 }
 
 owners! {
-    Template: submitter, tenant, survive_outage, headers, chosen, resources, has_chosen_keep, uploads;
+    Template: submitter, tenant, survive_outage, headers, chosen, resources, has_chosen_keep, uploads, module;
     Work: on_failure, hook_for, planned_at;
     Submission: trace, trace_state, attached_to, is_detached, parent;
     Task: replay_of, from_step, kept_steps, schedule, defaults, depth;
     State: job, has_steps, resumes, is_child, child_key, undoes_step, replayed_schedule, key_round, origin, is_lingering,
-        granted_gpus, restarts, is_patient, is_begun_run, input_start, undone_step, declines, was_paused;
+        granted_gpus, restarts, is_patient, is_begun_run, input_start, undone_step, declines, was_paused,
+        inherits_key;
 }

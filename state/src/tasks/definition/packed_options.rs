@@ -110,6 +110,11 @@ impl PackedOptions {
         self.numbered()?.submitter.as_deref()
     }
 
+    /// Returns [`Options::module`] without unpacking the list.
+    pub fn module(&self) -> Option<&str> {
+        self.numbered()?.module.as_deref()
+    }
+
     /// Returns [`Options::job`] without unpacking the list.
     pub fn job(&self) -> Option<&JobMembership> {
         self.numbered()?.job.as_ref()

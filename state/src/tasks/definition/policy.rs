@@ -14,7 +14,7 @@ use crate::bounds::{MAX_BACKOFF, MAX_SPAN};
 use crate::digest::{Tag, fingerprint};
 use crate::numbered::{Numbered as _, numbered};
 use crate::types::Attempt;
-use crate::{Refusal, RefusalCode, Refused, TaskSpec};
+use crate::{Refusal, RefusalCode, Refused, TaskLimits, TaskSpec};
 
 /// The values that hold for the attempts of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,19 @@ numbered! {
         4 => pub backoff_max: Option<Duration>,
         /// The random part of a delay.
         5 => pub jitter: Option<Jitter>,
+        /// The safeguards of a handler. Only the defaults of a worker have them.
+        6, V12 => pub safeguards: Option<Box<Safeguards>>,
     }
+}
+
+/// The restrictions that a worker declares for a task kind. Unlike its other defaults, they hold whatever the submitter
+/// has chosen (D62 in `docs/internals/rules.md`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Safeguards {
+    /// True if the tasks run at most once.
+    pub is_at_most_once: bool,
+    /// The limits that the tasks count against. The `one_per` key is for the tasks that have none.
+    pub limits: TaskLimits,
 }
 
 /// The random part of the delay before a retry. It keeps tasks that failed together from retrying together.
@@ -107,9 +119,10 @@ impl PolicyChoices {
     ///
     /// # Errors
     ///
-    /// [`Refused`] for a time of more than 30 days.
+    /// [`Refused`] for a time of more than 30 days, and for invalid limits.
     pub fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
+        self.safeguards.iter().try_for_each(|safeguards| safeguards.limits.check())?;
         let is_long = [self.timeout, self.backoff, self.backoff_max].into_iter().flatten().any(|time| time > MAX_SPAN);
         if is_long { Err(Refusal::new(RefusalCode::LONG_POLICY).into()) } else { Ok(()) }
     }
@@ -127,6 +140,7 @@ impl PolicyChoices {
             backoff: self.backoff.or(others.backoff),
             backoff_max: self.backoff_max.or(others.backoff_max),
             jitter: self.jitter.or(others.jitter),
+            safeguards: None,
             unknown: self.unknown.clone(),
         }
     }

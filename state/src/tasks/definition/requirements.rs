@@ -43,6 +43,8 @@ pub struct Requirements {
     pub kind: String,
     /// The labels.
     pub labels: BTreeMap<String, String>,
+    /// The [module](crate::Options::module) of the task's function.
+    pub module: Option<String>,
     /// The [rounded](Resources::rounded) resources.
     pub resources: Resources,
     /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
@@ -99,7 +101,7 @@ impl Requirements {
         }
     }
 
-    /// Returns these requirements with the submitter, tenant, job, depth and resources that the options name.
+    /// Returns these requirements with the module, submitter, tenant, job, depth and resources that the options name.
     #[must_use]
     pub fn with_options(mut self, options: &PackedOptions) -> Self {
         if options.is_empty() {
@@ -108,6 +110,7 @@ impl Requirements {
         self.resources = options.resources().unwrap_or_default();
         self.job = options.job().filter(|_| !options.is_child()).map(|job| job.id);
         self.depth = options.depth();
+        self.module = options.module().map(str::to_owned);
         options.submitter().unwrap_or_default().clone_into(&mut self.submitter);
         self.for_tenant(options.tenant())
     }
@@ -122,7 +125,7 @@ impl Requirements {
     pub fn is_like(&self, other: &Self) -> bool {
         (&self.resources, &self.kind, &self.labels, self.is_last_try, self.depth, &self.submitter)
             == (&other.resources, &other.kind, &other.labels, other.is_last_try, other.depth, &other.submitter)
-            && self.declined_by == other.declined_by
+            && (&self.declined_by, &self.module) == (&other.declined_by, &other.module)
     }
 
     /// Returns true if such tasks have a submitter or a tenant, and so their own fair share of the cluster.
@@ -147,7 +150,8 @@ impl Requirements {
     pub(in crate::tasks) fn bytes(&self) -> u64 {
         let label = |(name, value): (&String, &String)| LABEL_BYTES + (name.len() + value.len()) as u64;
         let labels = self.labels.iter().map(label).sum::<u64>();
-        let names = self.kind.len() + self.submitter.len() + self.tenant.len();
+        let names =
+            self.kind.len() + self.module.as_ref().map_or(0, String::len) + self.submitter.len() + self.tenant.len();
         QUEUE_BYTES + names as u64 + labels + self.resources.bytes()
     }
 
@@ -161,6 +165,7 @@ impl Requirements {
     pub fn check(&self, offer: &WorkerOffer) -> Result<(), Unfit> {
         // `unless` returns its reason as an error if the condition is false.
         Unfit::KIND.unless(offer.kinds.contains(&self.kind))?;
+        Unfit::MODULE.unless(offer.has_module(&self.kind, self.module.as_deref()))?;
         Unfit::LABEL.unless(self.labels.iter().all(|(name, value)| offer.has_label(name, value)))?;
         Unfit::TOO_SMALL.unless(offer.resources.covers(&self.resources))
     }

@@ -1,9 +1,9 @@
 //! The three variants of a submission: `Submit` has only the tasks' specs, `SubmitPlanned` adds their plans, and
-//! `SubmitWith` adds options.
+//! `SubmitWith` adds options. This file also finds the tasks that other operations define.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Operation, Submission, TaskDefinition, TaskPlan};
+use crate::{Hook, JobAction, JobSetting, Operation, ScheduleOperation, Submission, TaskDefinition, TaskPlan};
 
 impl Operation {
     /// Returns the operation that records these tasks, all or none, in the smallest variant that holds them.
@@ -35,6 +35,41 @@ impl Operation {
             Self::SubmitPlanned { tasks, plans } => Some(Submission { tasks, plans, ..Submission::NONE }),
             Self::SubmitWith { tasks, plans, options } => Some(Submission { tasks, plans, options }),
             _ => None,
+        }
+    }
+
+    /// Returns the names of the limits of all tasks that the operation defines, including their hooks.
+    #[must_use]
+    pub fn named_limits(&self) -> BTreeSet<String> {
+        let hooks = self.hooks_of_tasks();
+        let defined = self.definitions().into_iter().chain(hooks.iter().map(|hook| &hook.task)).map(|task| &task.plan);
+        let submitted = self.submission().unwrap_or(Submission::NONE).plans.values();
+        defined.chain(submitted).flat_map(|plan| plan.limits.names.iter().cloned()).collect()
+    }
+
+    /// Returns the failure hooks among the options of the operation's tasks.
+    pub(crate) fn hooks_of_tasks(&self) -> Vec<Hook> {
+        let defined = self.definitions().into_iter().filter_map(|task| task.options.on_failure.as_ref()?.unpack());
+        let submitted = self.submission().unwrap_or(Submission::NONE).options.values();
+        defined.chain(submitted.filter_map(|options| options.on_failure())).collect()
+    }
+
+    /// Returns the tasks that an operation other than a submission defines.
+    fn definitions(&self) -> Vec<&TaskDefinition> {
+        fn hooks(settings: &[JobSetting]) -> Vec<&TaskDefinition> {
+            settings.iter().filter_map(JobSetting::hook).map(|hook| &hook.task).collect()
+        }
+        match self {
+            Self::Job(_, JobAction::Open(new)) => hooks(&new.settings),
+            Self::Job(_, JobAction::Configure(settings)) => hooks(settings),
+            Self::Job(_, JobAction::Add { tasks, .. }) => tasks.iter().map(|task| &task.definition).collect(),
+            Self::Step { action, .. } => action.tasks(),
+            Self::AddUndo { by, .. } => vec![&**by],
+            Self::SignalWithStart(request) => vec![&request.task],
+            Self::Schedule(
+                ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
+            ) => schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]).collect(),
+            _ => Vec::new(),
         }
     }
 }

@@ -184,6 +184,7 @@ impl Tasks {
         self.acknowledged.digest.remove(fingerprint(Tag::SpentKey, &(id, &key, end)));
         self.acknowledged.spent.remove(&(end, id));
         self.records.free_key(&key);
+        self.work_hashes.remove(&id);
         true
     }
 

@@ -92,11 +92,21 @@ impl Tasks {
             self.check_resources(&required_resources, session, offer)?;
         }
 
-        let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
-        let changes_defaults = record.options.defaults() != defaults;
+        // The master has checked the module, but the worker may have changed its offer since.
+        if !offer.has_module(&record.spec().kind, record.options.module()) {
+            return Err(stale_attempt_refusal(&record));
+        }
+
+        let mut defaults = declared.and_then(|declared| declared.get(&record.spec().kind)).cloned();
+        let safeguards = defaults.as_mut().and_then(|defaults| defaults.safeguards.take());
+        let changes_defaults = record.options.defaults() != defaults.as_ref();
         // Reading a packed record has made an unpacked copy. To save unpacking it again, the first call of `open` below
         // takes that copy. The record then stays open, so a second call needs no copy and sees the changes.
         let mut unpacked_copy = if let Cow::Owned(record) = record { Some(record) } else { None };
+        if let Some(safeguards) = safeguards {
+            unpacked_copy = None;
+            self.add_safeguards(attempt.task, &safeguards, step)?;
+        }
 
         // A task is on *standby* if it has returned its permits because it found no worker. It must take them again.
         // This changes the permits, but not the task's record, so the copy stays valid.
@@ -110,8 +120,7 @@ impl Tasks {
             if options.granted_gpus.len() > MAX_PAST {
                 options.granted_gpus.pop_first();
             }
-            self.records
-                .set_options(attempt.task, Options { defaults: defaults.cloned().map(Box::new), ..options }.into());
+            self.records.set_options(attempt.task, Options { defaults: defaults.map(Box::new), ..options }.into());
         }
 
         // Record the grant, and tell the master.

@@ -108,9 +108,11 @@ impl Tasks {
         let mut step_bytes = 0;
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(id) = self.next_to_evict(quota, other_bytes + margin) else { break };
+            let work_hash = self.work_hashes.get(&id).copied();
             let record = self.remove(id, Removal::Eviction).expect("it was chosen because it may be removed");
             // The idempotency key stays for a while, so that a late duplicate creates no task.
             self.spend_key(&record, now);
+            self.keep_work_hash(&record, work_hash);
             // The workflow steps of a removed task are deleted later, so the sums do not show yet how much memory they
             // free. A retained workflow may have many steps, so they are added up here until they reach the margin.
             step_bytes += if record.options.is_retained_for_replay() { self.workflows.bytes_of(id) as u64 } else { 0 };
@@ -155,6 +157,7 @@ impl Tasks {
         self.lineages.add_alias(&record);
         if let Some(key) = &record.spec().once_key {
             self.records.free_key(key);
+            self.work_hashes.remove(&id);
         }
     }
 }

@@ -17,8 +17,10 @@
 //! | module | decides |
 //! |---|---|
 //! | `submission` | if a task is recorded |
+//! | `work_hashes` | if its idempotency key belongs to other work |
 //! | `holds` | if it may start |
 //! | `attempts` | its grants, their outcomes, and its end |
+//! | `safeguards` | which restrictions it gets from its worker |
 //! | `losses` | if an attempt that was lost with its worker counts as a failure |
 //! | `declines` | if it tries another worker after one has declined it |
 //! | `replays` | which dead tasks run again, and in which order |
@@ -48,8 +50,10 @@ mod reruns;
 mod resubmissions;
 pub(super) mod retention;
 pub(super) mod returned;
+mod safeguards;
 pub(super) mod submission;
 pub(super) mod waiting;
+pub(super) mod work_hashes;
 
 use super::{Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};

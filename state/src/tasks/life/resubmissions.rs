@@ -7,10 +7,13 @@
 //!
 //! The link is made at the submission or at the failure, whichever is later. A replay that is still unfinished gets no
 //! link, because it may succeed, and the replays of the tasks that depend on it must then use its result.
+//!
+//! A dead task with signals that it has not received gets no such successor, because only its replay can receive them.
 
-use crate::TaskSpec;
+use crate::answer::require;
 use crate::tasks::Tasks;
 use crate::types::TaskId;
+use crate::{RefusalCode, Refused, TaskSpec, TaskStage};
 
 impl Tasks {
     /// Returns the dead task that a new task supersedes. This is also the task that the key of a replay names, if the
@@ -22,9 +25,22 @@ impl Tasks {
         self.named_by_replay(&spec.kind, key).or_else(resubmitted)
     }
 
+    /// Refuses a new task that would supersede a dead task with signals.
+    pub(super) fn check_resubmission(&self, spec: &TaskSpec) -> Result<(), Refused> {
+        let Some(dead) = self.superseded_by(spec).filter(|dead| self.keeps_signals(*dead)) else { return Ok(()) };
+        require(!self.is_fresh(spec) || self.replayed_by(spec).is_some(), RefusalCode::KEY_WITH_SIGNALS, dead.0)
+    }
+
+    /// Returns true if a task is dead, and has signals for its replay.
+    fn keeps_signals(&self, task: TaskId) -> bool {
+        self.rules.protects_signals_of_dead_tasks()
+            && self.stage(task).is_some_and(TaskStage::is_dead)
+            && self.workflows.undelivered_signal(task).is_some()
+    }
+
     /// Links a replay that has just failed or was lost to a resubmission that was made while it ran.
     pub(super) fn yield_to_resubmission(&mut self, dead: TaskId) {
-        if let Some(younger) = self.resubmission_of(dead) {
+        if let Some(younger) = self.resubmission_of(dead).filter(|_| !self.keeps_signals(dead)) {
             self.link(dead, younger);
         }
     }

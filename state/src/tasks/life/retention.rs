@@ -135,6 +135,7 @@ impl Tasks {
 
         // Each feature has its own table with rows about tasks.
         self.lineages.forget(&record);
+        self.work_hashes.remove(&id);
         self.permits.forget(id);
         self.acknowledged.forget(id);
         self.unmet.forget(id);

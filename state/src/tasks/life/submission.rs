@@ -45,6 +45,8 @@ impl Tasks {
         // A task in the batch is a replay if its idempotency key names an earlier task that still has a record.
         let replayed =
             Vec::from_iter((0..).zip(specs).filter_map(|(index, spec)| Some((index, self.replayed_by(spec)?))));
+        self.check_work(submission)?;
+        specs.iter().try_for_each(|spec| self.check_resubmission(spec))?;
         self.check_submission(submission, &replayed, room, share)?;
         Ok((0..)
             .zip(specs)
@@ -218,6 +220,7 @@ impl Tasks {
         let id = self.records.last_id().next();
         self.records.advance_to(id);
         self.inherit_depth(&spec.kind, &mut options);
+        self.add_work_hash(id, spec, &options);
         self.enter(Record::new(id, spec, options, step.grant(), step.time));
         step.changes.push(ClusterChange::Submitted(id));
         if let Some(plan) = plan {

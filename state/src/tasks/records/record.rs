@@ -160,6 +160,13 @@ impl Record {
         self.spec_digest = fingerprint(Tag::Spec, spec);
     }
 
+    /// Makes it an at-most-once task, which has no retries.
+    pub(in crate::tasks) fn set_at_most_once(&mut self) {
+        let spec = Arc::make_mut(&mut self.spec);
+        (spec.delivery, spec.retries) = (crate::Delivery::AtMostOnce, 0);
+        self.spec_digest = fingerprint(Tag::Spec, spec);
+    }
+
     /// Replaces the priority.
     pub(in crate::tasks) fn set_priority(&mut self, priority: i32) {
         Arc::make_mut(&mut self.spec).priority = priority;

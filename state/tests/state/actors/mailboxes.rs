@@ -256,17 +256,12 @@ fn a_once_key_is_refused_to_another_method_until_it_expires() {
 }
 
 #[test]
-fn a_turn_does_not_await_the_task_of_another_kind() {
+fn a_turn_cannot_submit_a_task_under_the_key_of_other_work() {
     let mut stage = Stage::new();
     stage.world.client(Operation::Submit(vec![TaskSpec { once_key: Some("t".into()), ..TaskSpec::new("other", "") }]));
     stage.send("a", call("await"));
     stage.work();
-    let state = |stage: &Stage| stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a"))).state.unwrap();
-    assert_eq!(state(&stage).value, "ended");
-    stage.send("a", call("later"));
-    stage.world.client(Operation::Cancel { task: TaskId(1), reason: String::new() });
-    stage.work();
-    assert_eq!(state(&stage).value, "later");
+    assert!(stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a"))).state.is_none());
 }
 
 #[test]

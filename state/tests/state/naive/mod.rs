@@ -56,6 +56,8 @@ pub(super) struct Client {
 pub(super) struct Task {
     pub(super) id: TaskId,
     spec: TaskSpec,
+    /// The cluster version at its submission.
+    version: Version,
     pub(super) state: TaskState,
     submitted: ClusterTime,
     failures: u32,
@@ -184,6 +186,7 @@ impl Naive {
     fn execute(&mut self, operation: &Operation) -> Outcomes {
         match operation {
             Operation::Submit(specs) => {
+                self.check_keys(specs)?;
                 check_batch(specs)?;
                 Ok(Answer::Submitted(specs.iter().map(|spec| self.submit(spec)).collect()))
             }
@@ -279,6 +282,22 @@ impl Naive {
         Answer::Purged { count: meant.len() as u64, next: None }
     }
 
+    /// Refuses a task whose key belongs to a recorded task, or to an earlier one of the batch, with other work.
+    fn check_keys(&self, specs: &[TaskSpec]) -> Result<(), Refused> {
+        for spec in specs.iter().filter(|spec| spec.once_key.is_some() && self.content.version >= Version::V12) {
+            let recorded = self.content.tasks.iter().find(|task| task.spec.once_key == spec.once_key);
+            let in_batch = specs.iter().find(|other| other.once_key == spec.once_key).unwrap();
+            let first = recorded.map_or(in_batch, |task| &task.spec);
+            let knows_input = recorded.is_none_or(|task| task.version >= Version::V12);
+            if first.kind != spec.kind || (knows_input && first.payload != spec.payload) {
+                let mut refusal = Refusal::new(RefusalCode::KEY_OF_OTHER_WORK);
+                refusal.number = recorded.map_or(0, |task| task.id.0);
+                return Err(refusal.into());
+            }
+        }
+        Ok(())
+    }
+
     fn submit(&mut self, spec: &TaskSpec) -> Submitted {
         let same_key = |task: &&Task| spec.once_key.is_some() && task.spec.once_key == spec.once_key;
         if let Some(task) = self.content.tasks.iter().find(same_key) {
@@ -292,6 +311,7 @@ impl Naive {
         self.content.tasks.push(Task {
             id,
             spec,
+            version: self.content.version,
             state,
             submitted,
             failures: 0,

@@ -15,6 +15,10 @@ use crate::types::{Jitter, Schema, TaskState};
 pub struct NewTask {
     /// The task type, which determines the handler that runs the task.
     pub kind: String,
+    /// The module that defines the task's function. The task does not go to a worker that has registered the task type
+    /// with another module.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub module: Option<String>,
     /// The input of the task, as any JSON value. The handler receives the JSON exactly as it was sent.
     #[serde(default, deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
@@ -50,8 +54,8 @@ pub struct NewTask {
     /// Tasks with a higher priority are assigned first. The default is 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
-    /// The idempotency key. A second submission with the same key returns the first task instead of creating a new one.
-    /// The header `Idempotency-Key` takes precedence over this field.
+    /// The idempotency key. A second submission with the same key returns the first task, or fails with `conflict` if
+    /// its type, module or input differs. The header `Idempotency-Key` takes precedence over this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub once_key: Option<String>,
     /// The retention period: how long the record is kept after the task has finished. The default is one hour. With the
@@ -93,7 +97,7 @@ pub struct NewTask {
     /// Starts the task when the tasks in `after` have finished, whether or not they succeeded.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub any_end: bool,
-    /// The names of the concurrency and rate limits that apply to the task.
+    /// The names of the concurrency and rate limits that apply to the task. Each must be set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<String>,
     /// A mutual exclusion key: tasks with the same value run one at a time.
@@ -155,15 +159,14 @@ pub struct Recorded {
     pub fresh: bool,
     /// The idempotency key of the task, if it has one.
     pub once_key: Option<String>,
-    /// The task type of the existing task, if `fresh` is false and the node finds the task's record. If it differs from
-    /// the submitted type, the result of that task is not a result for this request. The value is `(hidden)` if the
-    /// client's token may not see the task.
+    /// The task type of the existing task, if `fresh` is false and the node finds the task's record. The value is
+    /// `(hidden)` if the client's token may not see the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// The state of the existing task, if `kind` shows its task type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
-    /// A warning, if the existing task has a different task type or payload, or finished without a result.
+    /// A warning, if the existing task has finished without a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }

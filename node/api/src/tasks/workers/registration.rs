@@ -45,6 +45,12 @@ pub struct NewWorker {
     /// setting.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub defaults: BTreeMap<String, AttemptSettings>,
+    /// The module of each task type's function. A task type without an entry accepts the tasks of any module.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub modules: BTreeMap<String, String>,
+    /// Restrictions by task type. Unlike `defaults`, they apply whatever the submission has chosen.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub safeguards: BTreeMap<String, Safeguards>,
     /// True if the worker will send `resume` to another node when it loses its node. The cluster then keeps the
     /// worker's attempts assigned to it. Otherwise they run again elsewhere as soon as the node is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -52,6 +58,22 @@ pub struct NewWorker {
     /// The worker's registration at another node, if the worker is moving to this node with its attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resume: Option<ResumedWorker>,
+}
+
+/// The restrictions that a task gets before it is granted to the worker.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Safeguards {
+    /// True if the task runs at most once.
+    #[serde(default)]
+    pub at_most_once: bool,
+    /// The limits that are added to the task's own limits. The task fails if one of them is not set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<String>,
+    /// The mutual exclusion key for a task that has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub one_per: Option<String>,
 }
 
 /// A worker that is moving to another node. It must ignore the responses to all polls that it sent before the move.

@@ -28,7 +28,6 @@ use api::tasks::task::CANCEL;
 use api::types::{CancelTask, NewTask};
 use protocol::TaskId;
 use sdk::handler::exec::{self, ExecPayload};
-use sdk::tasks::once_keys::KeyUse;
 
 use self::files::RuleFiles;
 use self::printer::{Printing, TaskPrinter};
@@ -180,9 +179,7 @@ async fn record(
         // A key that names the session attaches the task to that session.
         None => session.prefix().await?,
     };
-    let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
-    // Refuse a key that belongs to an earlier task of another type.
-    submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded)?;
+    let recorded = submit::record(cluster, &NewTask { once_key: Some(key), ..task }).await?;
     recorded.note.iter().for_each(|note| output.note(note));
     Ok((parse_response_id(&recorded.id)?, is_attached || recorded.fresh))
 }

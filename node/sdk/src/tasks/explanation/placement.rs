@@ -134,6 +134,7 @@ impl ExplanationFacts {
     fn requirements(&self) -> Requirements {
         let labels = self.details.definition.spec.needs.clone();
         Requirements {
+            module: self.details.definition.options.module.clone(),
             resources: self.named_resources().rounded(),
             ..Requirements::new(self.task.kind.clone(), labels, false)
         }
@@ -153,6 +154,11 @@ impl ExplanationFacts {
         };
         let names = self.names_in(group);
         match group.unfit {
+            Some(Unfit::MODULE) => {
+                let module = need.module.as_deref().unwrap_or_default().escape_debug();
+                let text = format!("no {worker} has it from the module `{module}`; it is another function on {names}");
+                reason(ReasonCode::NoHandler, text)
+            }
             Some(Unfit::LABEL) => {
                 let (which, labels) = match group.missing_labels.len() {
                     0 => ("all of the labels", &need.labels),
@@ -352,6 +358,7 @@ const UNFIT_WORDS: &[(Unfit, &str)] = &[
     (Unfit::DRAINED, "drained"),
     (Unfit::TOO_SMALL, "too-small"),
     (Unfit::LABEL, "label"),
+    (Unfit::MODULE, "module"),
     (Unfit::KIND, "kind"),
 ];
 

@@ -146,7 +146,7 @@ fn unmet_part(
 ) -> Requirements {
     let any_size = Requirements { resources: Resources::default(), ..need.clone() };
     let is_known = unmet_needs.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
-    if is_known || closest.unfit == Some(Unfit::LABEL) { any_size } else { need }
+    if is_known || matches!(closest.unfit, Some(Unfit::LABEL | Unfit::MODULE)) { any_size } else { need }
 }
 
 /// Returns a problem if a retry avoids a worker or GPU, which then stays idle for as long as other attempts run.
@@ -180,6 +180,11 @@ fn problem(
             let explain = due.map(|task| format!(", or see `tenure explain {task}`")).unwrap_or_default();
             (format!("none has {}", labels.escape_debug()), format!("start a worker with these labels{explain}"))
         }
+        Some(Unfit::MODULE) => (
+            format!("the function of that name on {} is from another module", names(closest)),
+            "start a worker for the module that was called, or give a function that has moved its name with `name=`"
+                .to_owned(),
+        ),
         Some(Unfit::PARENTS) => (
             format!("waiting parents hold resources, so none has free {}", shortage(resources, closest)),
             "if these tasks are their children, let the parents ask for less, or limit their number".to_owned(),

@@ -60,6 +60,8 @@ pub(crate) const WORKER: Shape = Object(&[
     ("kinds", List(Count::new(MAX_KINDS, "kinds of task", Invalid), &Plain)),
     ("labels", Map(Count::new(MAX_LABELS, "labels for one worker", TooLarge))),
     ("defaults", Map(Count::new(MAX_KINDS, "kinds with defaults", Invalid))),
+    ("modules", Map(Count::new(MAX_KINDS, "kinds with modules", Invalid))),
+    ("safeguards", Map(Count::new(MAX_KINDS, "kinds with safeguards", Invalid))),
     ("resources", RESOURCES),
     ("gpu_ids", GPU_IDS),
     ("resume", Object(&[("held", HELD_ATTEMPTS)])),

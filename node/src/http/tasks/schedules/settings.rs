@@ -109,6 +109,7 @@ impl Edit {
             task.spec.payload = given.payload.clone();
         }
         if set.kind.is_some() {
+            task.options.module.take_if(|_| task.spec.kind != given.kind);
             task.spec.kind.clone_from(&given.kind);
         }
         if set.delivery.is_some() {

@@ -84,7 +84,7 @@ impl Tasks {
 impl Workflows {
     /// Returns the name of a signal that no wait of a task has taken. It is either in a queue, or *plain*, which means
     /// stored as a step.
-    fn undelivered_signal(&self, task: TaskId) -> Option<&str> {
+    pub(in crate::tasks) fn undelivered_signal(&self, task: TaskId) -> Option<&str> {
         let plain = || self.steps_after(task, "").find(|stored| stored.record.untaken_signal().is_some());
         self.inbox.first_name(task).or_else(|| Some(&plain()?.record.name))
     }

@@ -56,7 +56,7 @@ fn a_refused_signal_starts_nothing() {
 }
 
 #[test]
-fn the_signals_of_a_dead_task_are_still_reported_when_a_new_submission_supersedes_it() {
+fn a_new_submission_does_not_supersede_a_dead_task_with_signals() {
     let mut world = limited();
     let reported = |world: &World| {
         let answer = world.state.query(&Query::UndeliveredSignals { prefix: String::new() });
@@ -67,8 +67,10 @@ fn the_signals_of_a_dead_task_are_still_reported_when_a_new_submission_supersede
     let (_, fence) = world.grant_next(dead);
     world.finish(dead, fence, failed("no", false));
     assert_eq!(reported(&world), [dead]);
-    let (next, _) = only(world.client(Operation::Submit(vec![spec])));
-    assert_eq!((world.details(dead).replay, world.details(next).queued_signals), (Some(next), 0));
+    let answer = world.client(Operation::Submit(vec![spec]));
+    let code = state::RefusalCode::KEY_WITH_SIGNALS;
+    assert!(matches!(&answer, Answer::Refused(state::Refused::Coded(why)) if why.code == code), "{answer:?}");
+    assert_eq!(world.details(dead).replay, None);
     assert_eq!(reported(&world), [dead]);
 }
 

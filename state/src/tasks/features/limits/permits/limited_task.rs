@@ -136,10 +136,10 @@ impl LimitedTask {
     pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
         // Split the requirements: `self.need` gets only the parts that many tasks share, and the rest go into fields.
         let time_limit = need.time_limit(spec);
-        let Requirements { kind, labels, resources, submitter, tenant, job, depth, is_last_try, .. } = need;
+        let Requirements { kind, labels, module, resources, submitter, tenant, job, depth, is_last_try, .. } = need;
         self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
         self.job = job.filter(|_| !self.names.is_empty());
-        self.need = Arc::new(Requirements { kind, labels, resources, ..Requirements::default() });
+        self.need = Arc::new(Requirements { kind, labels, module, resources, ..Requirements::default() });
         if !submitter.is_empty() {
             self.submitter = submitter.into();
         }
