@@ -199,8 +199,8 @@ impl TaskError {
         }
     }
 
-    /// Creates the error of a node that cannot reach the files of a command at the moment. The node declines the
-    /// attempt, and tries again if it gets the task again, so the command waits for its files without using a retry.
+    /// Creates the error of a worker that cannot start a command or reach its files at the moment. The worker declines
+    /// the attempt, and tries again if it gets the task again, so the command waits without using a retry.
     #[doc(hidden)]
     #[must_use]
     pub fn postponed(why: impl Into<String>) -> Self {

@@ -40,6 +40,7 @@ use futures_util::future::join_all;
 use protocol::backoff::Backoff;
 use protocol::state::bounds::MAX_EFFECTS;
 use protocol::state::{AttemptReport, Delivery, HistoryEvent, TaskState, TaskView};
+use protocol::version::Version;
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::allocation;
@@ -229,11 +230,14 @@ async fn fail(
 ) -> HandlerResult<RecordedAttempt> {
     let record_refusal = state.refusal_recorder(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
-    let FailAttempt { attempt, fence, message, retry, retry_after_ms, output, output_encoding } =
+    let FailAttempt { attempt, fence, message, retry, retry_after_ms, not_started, output, output_encoding } =
         read(body, example).inspect_err(&record_refusal)?;
     let (attempt, fence) = (parse_attempt(&attempt).inspect_err(&record_refusal)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
+    // Nodes of earlier versions would record the decline for another worker than this node does.
+    let is_declined = not_started && state.answer(state.node.client().version()).await? >= Version::V12;
     let error = match (retry, retry_after_ms) {
+        _ if is_declined => TaskError::postponed(message),
         (Some(false), _) => TaskError::fatal(message),
         (_, Some(delay_ms)) => TaskError::retry_after(Duration::from_millis(delay_ms), message),
         (_, None) => TaskError::retry(message),
@@ -242,7 +246,7 @@ async fn fail(
         && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
     let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(FAILURE_WAIT)).await?;
     state.node.http_workers().before_answer(&id).await;
-    state.recorded(&view, attempt, has_failed(&view, attempt))
+    state.recorded(&view, attempt, is_declined || has_failed(&view, attempt))
 }
 
 /// Ends an attempt whose handler waits for a step, pauses its task, or restarts it with a new input.

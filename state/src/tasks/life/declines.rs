@@ -80,7 +80,9 @@ impl Tasks {
         let earlier = options.declines.iter().position(|decline| decline.session == grant.session);
         let pause = earlier.map_or(Duration::ZERO, |_| REPEAT_PAUSE);
         options.declines.retain(|decline| decline.session != grant.session);
-        options.declines.push(Decline { worker: grant.node, session: grant.session, could_run });
+        // The grant of an external worker names only the node through which the worker has fetched the task.
+        let worker = self.runners.worker_of(id, grant.number).unwrap_or(grant.node);
+        options.declines.push(Decline { worker, session: grant.session, could_run });
         self.records.set_options(id, options.into());
         self.wait(id, grant, step.time + pause, ProcessStatus::Over, step);
     }

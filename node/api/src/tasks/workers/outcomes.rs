@@ -105,6 +105,10 @@ pub struct FailAttempt {
     /// The delay before the next attempt, which overrides the task's backoff. It is capped at 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
+    /// True if none of the task's code has run, because the worker's machine could not start it. The task then goes to
+    /// another worker without using a retry, also if it is at most once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_started: bool,
     /// The output of the attempt before it failed.
     #[serde(default)]
     pub output: String,

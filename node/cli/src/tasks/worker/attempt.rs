@@ -72,10 +72,9 @@ pub(super) async fn run(
     let may_repeat = !task.at_most_once;
     let (checkpoint_file, reports) = match create_files.await {
         Ok(files) => files,
-        Err(why) if may_repeat => return release(link, task.fence, &why).await,
         Err(message) => {
             let (attempt, fence) = (task.attempt.clone(), task.fence);
-            let failure = FailAttempt { attempt, fence, message, ..FailAttempt::default() };
+            let failure = FailAttempt { attempt, fence, message, not_started: true, ..FailAttempt::default() };
             return link.report(Err(failure), Duration::ZERO).await;
         }
     };
@@ -167,7 +166,7 @@ pub(super) async fn run(
 /// Returns the failure of an attempt that has exceeded its time limit, with the details of its program's own failure.
 fn timed_out(task: &PolledTask, limit: Duration, own_failure: FailAttempt) -> FailAttempt {
     let (attempt, message) = (task.attempt.clone(), format!("timed out after {limit:?}"));
-    FailAttempt { attempt, fence: task.fence, message, retry: Some(true), ..own_failure }
+    FailAttempt { attempt, fence: task.fence, message, retry: Some(true), not_started: false, ..own_failure }
 }
 
 /// Reports the result or the failure of an attempt. `max_outage` is the longest outage that the attempt survives.

@@ -6,24 +6,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::handler::ReportFiles;
+use super::runner::try_spawn_blocking;
 use crate::handler::task_error::TaskError;
 
 /// The files of one attempt on a node. They are removed when this is dropped.
 pub(super) struct ExecAttemptFiles(Option<ReportFiles>);
 
 impl ExecAttemptFiles {
-    /// Creates the files in this data directory. Declines the attempt if that takes longer than [`CREATION_TIMEOUT`].
+    /// Creates the files in this data directory. Declines the attempt if that fails, or takes longer than
+    /// [`CREATION_TIMEOUT`].
     pub(super) async fn create(data: Option<PathBuf>) -> Result<Self, TaskError> {
-        let creation = spawn_blocking(move || ReportFiles::create(data.as_deref()).map(|files| Self(Some(files))));
+        let creation = try_spawn_blocking(move || ReportFiles::create(data.as_deref()).map(|files| Self(Some(files))))?;
         let Ok(created) = timeout(CREATION_TIMEOUT, creation).await else {
             let why = format!("the node's disk hangs: the command's files were not created in {CREATION_TIMEOUT:?}");
             return Err(TaskError::retry(why).declining(true));
         };
-        Ok(created??)
+        created?.map_err(|error| TaskError::postponed(format!("cannot create the command's files: {error}")))
     }
 
     pub(super) fn get(&self) -> &ReportFiles {
@@ -34,14 +35,16 @@ impl ExecAttemptFiles {
     pub(super) async fn remove(mut self) {
         let files = self.0.take();
         // After a timeout, the removal continues in the background.
-        let _ = timeout(REMOVAL_TIMEOUT, spawn_blocking(move || drop(files))).await;
+        if let Ok(removal) = try_spawn_blocking(move || drop(files)) {
+            let _ = timeout(REMOVAL_TIMEOUT, removal).await;
+        }
     }
 }
 
 impl Drop for ExecAttemptFiles {
     fn drop(&mut self) {
-        if let (Some(files), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
-            runtime.spawn_blocking(move || drop(files));
+        if let (Some(files), Ok(_)) = (self.0.take(), Handle::try_current()) {
+            let _ = try_spawn_blocking(move || drop(files));
         }
     }
 }

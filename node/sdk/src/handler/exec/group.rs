@@ -74,9 +74,6 @@ pub(super) struct Io {
     pub(super) meter: PeakUsage,
     /// True if the task has requested any resources.
     pub(super) has_resources: bool,
-    /// True if this node may decline the command so that another node tries it, when its preferred directory is
-    /// missing.
-    pub(super) may_pass_on: bool,
     /// A guard that keeps the attempt's resources reserved until all processes have ended, even if the handler is
     /// dropped earlier.
     pub(super) hold: Option<DropGuard>,

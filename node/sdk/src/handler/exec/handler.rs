@@ -15,9 +15,8 @@
 //! # Declines
 //!
 //! A node *declines* an attempt that it cannot start, which uses no retry. A decline is *optional* if the node could
-//! run the command after all, for example without its preferred directory. The node makes optional declines only while
-//! `may_pass_on` is true, which means that the attempt may be left to another node. `TaskError::decline` returns
-//! `Some(true)` for an optional decline, `Some(false)` for any other decline, and `None` for a failure.
+//! run the command later, for example when it has file descriptors again. `TaskError::decline` returns `Some(true)` for
+//! an optional decline, `Some(false)` for any other decline, and `None` for a failure.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -42,7 +41,7 @@ use serde::Deserialize;
 use super::attempt_files::ExecAttemptFiles;
 use super::group::Io;
 use super::peak_usage::PeakUsage;
-use super::runner::CommandRunner;
+use super::runner::{CommandRunner, paced};
 use super::variables::Variables;
 use super::workspace::Workspaces;
 use super::written::Written;
@@ -146,8 +145,8 @@ impl ExecHandler {
         error.with_message(message)
     }
 
-    /// Runs the command of a task, unless this node declines it. If `may_pass_on` is true, the node also declines for
-    /// problems that another node may not have, such as a missing preferred directory.
+    /// Runs the command of a task, unless this node declines it. If `may_pass_on` is true, the node also declines if
+    /// it fails to prepare the command's workspace.
     async fn attempt(&self, cx: &TaskCx, payload: &Bytes, may_pass_on: bool) -> Result<Bytes, TaskError> {
         let exec: ExecPayload = crate::handler::task::decode(payload).map_err(|error| {
             TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
@@ -156,9 +155,7 @@ impl ExecHandler {
         cx.need_time();
         let files = tokio::select! {
             biased;
-            files = ExecAttemptFiles::create(self.data.clone()) => {
-                files.map_err(|error| decline_if_unprepared(error, may_pass_on))?
-            }
+            files = paced(ExecAttemptFiles::create(self.data.clone())) => files?,
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };
         let result = self.run_command(cx, exec, files.get(), may_pass_on).await;
@@ -202,8 +199,7 @@ impl ExecHandler {
         let (meter, has_resources) = (PeakUsage::new(cx.resources()), !cx.resources().is_empty());
         // This guard keeps the resources reserved until all processes have ended, even if the handler is dropped.
         let hold = has_resources.then(|| cx.hold_resources());
-        let io =
-            Io { input, written: capture, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
+        let io = Io { input, written: capture, log: cx.reports().log().clone(), meter, has_resources, hold };
 
         // Run the command. Meanwhile, watch its files for progress and for waits.
         let work = self.runner.execute(exec, command, io, stop);

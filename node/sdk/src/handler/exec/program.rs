@@ -143,9 +143,10 @@ impl Program {
         reports.log.close();
         result.map_err(|error| {
             let (message, retry) = (error.message().to_owned(), Some(error.is_retryable()));
+            let not_started = error.decline() == Some(true);
             let (output, output_encoding) = encoded(&error.into_output());
             let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
-            FailAttempt { attempt, fence, message, retry, retry_after_ms: None, output, output_encoding }
+            FailAttempt { attempt, fence, message, retry, retry_after_ms: None, not_started, output, output_encoding }
         })
     }
 
@@ -181,8 +182,7 @@ impl Program {
             log: log.clone(),
             meter,
             has_resources: !task.resources.is_empty(),
-            // The attempt is never declined, and no guard has to keep its resources reserved.
-            may_pass_on: false,
+            // No guard has to keep the attempt's resources reserved.
             hold: None,
         };
         let end = self.handler.runner.execute(exec, command, io, stop).await?;

@@ -17,8 +17,10 @@
 //! * A thread that has started a command lives as long as the process. This is necessary because the kernel kills a
 //!   command when the thread that started it ends.
 //! * A start that is abandoned is aborted, so its program does not run later.
+//! * If the machine is out of processes, threads, memory or file descriptors, the attempt is declined.
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +33,7 @@ use platform::{Abort, LaunchCommand};
 use protocol::state::FailureCause;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -139,7 +142,7 @@ impl CommandRunner {
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
             biased;
-            started = self.start(exec, command, io.has_resources, io.may_pass_on, io.log.clone()) => started?,
+            started = paced(self.start(exec, command, io.has_resources, io.log.clone())) => started?,
             (cause, _) = &mut stop => {
                 let stderr =
                     b"[tenure: the command was still starting; its program or directory may be unreachable]\n".to_vec();
@@ -157,15 +160,13 @@ impl CommandRunner {
         exec: ExecPayload,
         command: LaunchCommand,
         has_resources: bool,
-        may_pass_on: bool,
         log: AttemptLog,
     ) -> Result<StartedCommand, TaskError> {
         let permit = self.starts.acquire().await;
         let (runner, abort) = (self.clone(), Abort::default());
         let handle = abort.clone();
         let _abort = OnDrop(move || handle.abort());
-        let mut start =
-            self.runtime.spawn_blocking(move || runner.launch(&exec, command, has_resources, may_pass_on, &log, abort));
+        let mut start = try_spawn_blocking(move || runner.launch(&exec, command, has_resources, &log, abort))?;
         if let Ok(started) = timeout(SLOW_START, &mut start).await {
             return started?;
         }
@@ -174,30 +175,19 @@ impl CommandRunner {
         start.await?
     }
 
-    /// Does all steps of a start that may block. If `may_pass_on` is true, the node declines a command whose preferred
-    /// directory it lacks, so that another node can try.
+    /// Does all steps of a start that may block.
     fn launch(
         &self,
         exec: &ExecPayload,
         mut command: LaunchCommand,
         has_resources: bool,
-        may_pass_on: bool,
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<StartedCommand, TaskError> {
-        // Choose the working directory. `declining` turns an error into a request to try another node, which uses no
-        // retry. With `true`, this node still runs the command if it gets the task again. With `false`, it cannot.
+        // Choose the working directory.
         let directories = || NodeDirectories::examine(self.data.as_deref()).on_node(self.node.get().cloned());
         let directory = self.directories.get_or_init(directories).place(exec)?;
-        if directory.lacks_preferred && may_pass_on {
-            return Err(TaskError::retry("the preferred directory cannot be used on this node").declining(true));
-        }
         directory.apply(&mut command);
-        // The note tells the user about the chosen directory. If stdout and stderr get separate logs (`split_log`),
-        // `ProcessGroup` writes it instead.
-        if !exec.split_log {
-            directory.note.iter().for_each(|note| log.write_now(note.as_bytes()));
-        }
 
         // Start the program, as the leader of a new process group.
         let (leader, input, outputs) =
@@ -240,6 +230,7 @@ impl CommandRunner {
                     ..GroupEnd::default()
                 })
             }
+            _ if is_exhaustion(error) => TaskError::postponed(format!("cannot start `{program}`: {error}")),
             _ => TaskError::retry(format!("cannot start `{program}`: {error}")).because(FailureCause::NotStarted),
         }
     }
@@ -286,9 +277,35 @@ fn failure(GroupEnd { cause, printed, .. }: GroupEnd) -> TaskError {
 fn exit_code_of(error: &io::Error) -> Option<i32> {
     match Errno::from_raw(error.raw_os_error()?) {
         Errno::ENOENT => Some(127),
-        Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE | Errno::E2BIG | Errno::ECANCELED => None,
-        _ => Some(126),
+        Errno::E2BIG | Errno::ECANCELED => None,
+        _ => (!is_exhaustion(error)).then_some(126),
     }
+}
+
+/// Returns true if the machine has run out of processes, memory or file descriptors.
+fn is_exhaustion(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(errno, Some(Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE))
+}
+
+/// Runs `work` on a thread that may block, and declines the attempt if the machine has no thread for it. In that case
+/// Tokio panics, and keeps `work` for the next thread that it can start.
+pub(super) fn try_spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<JoinHandle<T>, TaskError> {
+    catch_unwind(AssertUnwindSafe(|| spawn_blocking(work))).map_err(|_| TaskError::postponed("cannot start a thread"))
+}
+
+/// Awaits a step before the start of a command. If the machine could not do it, logs that, and holds the attempt's slot
+/// for a moment. Otherwise this worker would take and decline all waiting tasks at full speed.
+pub(super) async fn paced<T>(step: impl Future<Output = Result<T, TaskError>>) -> Result<T, TaskError> {
+    let error = match step.await {
+        Err(error) if error.decline() == Some(true) => error,
+        result => return result,
+    };
+    tracing::warn!("a command is left to other workers: {error}");
+    tokio::time::sleep(DECLINE_PAUSE).await;
+    Err(error)
 }
 
 /// A function that is called when this value is dropped.
@@ -305,6 +322,9 @@ const CONCURRENT_STARTS: usize = 4;
 
 /// Time after which a start counts as slow, and no longer delays the next one.
 const SLOW_START: Duration = Duration::from_millis(50);
+
+/// Time for which an attempt that the machine could not start holds its slot.
+const DECLINE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Maximum number of threads that start commands. If so many starts hang, further ones wait.
 const START_THREADS_MAX: usize = 4096;
