@@ -116,7 +116,7 @@ pub enum Code {
     PortInUse,
     /// The data directory cannot be used.
     DataFolder,
-    /// This node belongs to a different cluster than the nodes that it contacted.
+    /// The node belongs to a different cluster than the nodes that it contacted, or than the client uses.
     WrongCluster,
     /// The configuration is invalid.
     Config,

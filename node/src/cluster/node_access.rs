@@ -74,9 +74,9 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn unresolved_names(&self) -> Vec<(String, String)> {
         Vec::new()
     }
-    /// Returns the cluster and its leader as this node knows them, without asking its actors.
-    fn known_master(&self) -> actors::KnownMaster {
-        actors::KnownMaster::default()
+    /// Returns the cluster of this node, without asking its actors.
+    fn cluster(&self) -> protocol::ClusterId {
+        protocol::ClusterId::NONE
     }
     /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time.
     fn suspects_clock_skew(&self) -> bool {

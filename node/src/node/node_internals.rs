@@ -150,8 +150,8 @@ impl NodeAccess for NodeInternals {
         self.join_addresses.borrow().unresolved.clone()
     }
 
-    fn known_master(&self) -> KnownMaster {
-        *self.mastership.borrow()
+    fn cluster(&self) -> protocol::ClusterId {
+        self.mastership.borrow().cluster
     }
 
     fn suspects_clock_skew(&self) -> bool {

@@ -26,7 +26,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::connect::capture_connection;
 
 use super::progress::{ExchangeProgress, undelivered};
-use super::{Cluster, Reply, Request, bare, proxies, trust};
+use super::{Cluster, ONLY_CLUSTER, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::keys::idempotency;
@@ -166,6 +166,7 @@ impl Cluster {
         // Prepare the message, and the ways to give up on it.
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
         let is_without_token = !message.headers().contains_key(header::AUTHORIZATION);
+        let named_cluster = message.headers().get(ONLY_CLUSTER).cloned();
         let (uptime_at_request, connection) = (platform::uptime(), capture_connection(&mut message));
         let mut progress = ExchangeProgress::new(request.body.len());
         let late_error = |limit: Duration| {
@@ -225,9 +226,21 @@ impl Cluster {
             return Err(proxies::failure(node, &head, &body));
         }
         if head.status.as_u16() < 400 {
+            if let (Some(choice), Some(cluster)) = (&self.choice, head.headers.get(ONLY_CLUSTER))
+                && !choice.served(node, cluster)
+            {
+                return Err(NodeFailure::Unreached(Unreached::new(OTHER_CLUSTER.to_owned(), true)));
+            }
             return Ok(Reply::new(head.status, head.headers, body, node.to_owned(), uptime_at_request));
         }
         let mut diagnostic = Diagnostic::from_problem(head.status.as_u16(), &body);
+        if let (Code::WrongCluster, Some(choice), Some(named)) = (diagnostic.code, &self.choice, &named_cluster) {
+            return Err(if choice.refused(node, named) {
+                NodeFailure::Unreached(Unreached::new(OTHER_CLUSTER.to_owned(), false))
+            } else {
+                NodeFailure::Later(Diagnostic::new(Code::Unreachable, diagnostic.message))
+            });
+        }
         if diagnostic.code == Code::Unauthorized && is_without_token && self.credentials.has_token() {
             diagnostic = diagnostic.cause(format!("the token was not sent, because HTTP to {node} is not encrypted"));
         }
@@ -287,6 +300,9 @@ impl Cluster {
         if let Some(value) = &self.id {
             message.headers_mut().insert(crate::keys::kv::CLUSTER_ID, value.clone());
         }
+        if let Some(choice) = &self.choice {
+            message.headers_mut().insert(ONLY_CLUSTER, choice.header());
+        }
         // The distributed trace that the request joins.
         for (name, value) in self.span.iter().flat_map(Span::headers) {
             message.headers_mut().insert(name, value);
@@ -320,6 +336,9 @@ pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     };
     text.chars().take(200).collect()
 }
+
+/// The reason why a client skips a node.
+const OTHER_CLUSTER: &str = "it belongs to another cluster than the one that this client uses";
 
 /// The usual maximum time that one node may search for the master before another node is asked.
 pub(super) const SHARE_MAX: Duration = Duration::from_secs(3);

@@ -14,9 +14,11 @@
 //! * A request that is safe to repeat leaves a frozen node after seconds, and continues at another one.
 //! * One node's refusal of the token ends a request only after the other nodes were asked, because that node may belong
 //!   to another cluster (see `failover`).
+//! * A client with several addresses uses one cluster (see `choice`).
 //! * A response has a maximum size.
 
 mod calls;
+mod choice;
 mod connector;
 mod credentials;
 mod download;
@@ -42,6 +44,9 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use bytes::Bytes;
 pub use calls::Pages;
+use choice::SharedChoice;
+#[doc(hidden)]
+pub use choice::{ANY_CLUSTER, ONLY_CLUSTER};
 use connector::NodeConnector;
 pub use credentials::Credentials;
 pub use download::Download;
@@ -104,6 +109,8 @@ pub struct Cluster {
     parent: Option<HeaderValue>,
     /// The id of the only cluster that may serve the requests.
     id: Option<HeaderValue>,
+    /// The cluster that this client uses, if it has several addresses.
+    choice: Option<Arc<SharedChoice>>,
 }
 
 impl Cluster {
@@ -127,8 +134,10 @@ impl Cluster {
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = String>) -> Self {
         let (is_far, names) = (Arc::default(), HostNames::of_system());
+        let nodes: Arc<[String]> = nodes.into_iter().map(|node| bare(&node).to_owned()).collect();
         Self {
-            nodes: nodes.into_iter().map(|node| bare(&node).to_owned()).collect(),
+            choice: (nodes.len() > 1).then(|| SharedChoice::new(Arc::clone(&nodes))),
+            nodes,
             preferred: Arc::default(),
             is_preferred_up: Arc::default(),
             revisions: Arc::default(),
@@ -258,6 +267,9 @@ impl Cluster {
             if !nodes.iter().any(|node| node == bare(&other)) {
                 nodes.push(bare(&other).to_owned());
             }
+        }
+        if nodes.len() > 1 && self.choice.is_none() {
+            self.choice = Some(SharedChoice::new(Arc::clone(&self.nodes)));
         }
         self.nodes = nodes.into();
         self

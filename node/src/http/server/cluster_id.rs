@@ -1,4 +1,5 @@
-//! The header `X-Cluster-Id`, with which a client names the cluster that has opened its session.
+//! The headers with which a client names a cluster: `X-Only-Cluster` for the one that it has chosen among its
+//! addresses, and `X-Cluster-Id` for the one that has opened its session.
 //!
 //! A cluster that was rebuilt from empty disks numbers its sessions and claims from the start. Without this check, a
 //! client that has survived the old cluster could renew or end the session of another client.
@@ -8,13 +9,45 @@
 
 use std::time::Duration;
 
+use api::client::{ANY_CLUSTER, ONLY_CLUSTER};
 use api::diagnostic::{Code, Diagnostic};
 use api::keys::kv::CLUSTER_ID;
-use axum::http::HeaderMap;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::{IntoResponse as _, Response};
 use protocol::ClusterId;
 
+use super::entrance::NextLayer;
 use super::explain::timeout_of;
 use crate::http::HttpState;
+
+/// Refuses a request of a client that has chosen another cluster, and names this cluster to a client that asks.
+pub(super) async fn follow_choice(state: &HttpState, request: Box<Request>, next: impl NextLayer) -> Response {
+    let Some(named) = request.headers().get(ONLY_CLUSTER).cloned() else { return next.run(request).await };
+    let has_chosen = named != ANY_CLUSTER;
+    let own = state.node.cluster();
+    // The request would wait for a master, and might then be executed in a cluster that this node creates.
+    if has_chosen && own == ClusterId::NONE {
+        return state.no_quorum(Duration::ZERO).await.into_response();
+    }
+    if has_chosen && named != own.to_string() {
+        let why = "this node belongs to another cluster than the one that the client uses";
+        return Diagnostic::new(Code::WrongCluster, why).into_response();
+    }
+    let mut response = next.run(request).await;
+    let id = if has_chosen {
+        Some(named)
+    } else {
+        // A node without a master may be left over from a lost cluster, which the client must not choose.
+        let status =
+            state.node.status().await.filter(|status| status.master_fresh && status.cluster == state.node.cluster());
+        status.and_then(|status| HeaderValue::try_from(status.cluster.to_string()).ok())
+    };
+    if let Some(id) = id {
+        response.headers_mut().insert(ONLY_CLUSTER, id);
+    }
+    response
+}
 
 impl HttpState {
     /// Returns the id of this node's cluster, unless the node has not joined one yet.

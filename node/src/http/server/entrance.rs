@@ -13,7 +13,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 
 use super::router::HttpRouter;
-use super::{panics, stale, streams, time_limit};
+use super::{cluster_id, panics, stale, streams, time_limit};
 use crate::http::HttpState;
 use crate::http::access::admission::{self, ClientAdmission, Exempt};
 use crate::http::access::{guard, origins};
@@ -39,6 +39,8 @@ impl Entrance {
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
         // Checks the client's token.
         let next = |request| admission::admit(state, admission, request, next);
+        // Comes before that check, because another cluster knows none of the client's tokens.
+        let next = |request| cluster_id::follow_choice(state, request, next);
         // Handles CORS for the web UI of other nodes.
         let next = |request| origins::share(state, is_guarded, request, next);
         // Refuses requests that a browser sends for another web site.

@@ -55,6 +55,7 @@ from .._base.tokens import Hidden
 from .._fork import PerProcess, process
 from ..errors import NotFound, TenureError, Unavailable, of_problem
 from . import proxies
+from .choice import ONLY_CLUSTER, ClusterChoice
 from .dev import Follower, OtherCluster
 from .exchange import exchange
 from .find import Place
@@ -199,6 +200,7 @@ class Transport:
         self.has_responded = False
         self._connect_timeout = CONNECT_TIMEOUT
         self._connections = PerProcess(lambda: _Connections(place))
+        self._choice = ClusterChoice()
         self._is_closed = False
         self._follower = Follower(place.dev_directory, place.dev) if place.dev_directory else None
         #: The last result of :meth:`pinned`. It shares the connections and the follower.
@@ -604,6 +606,11 @@ class Transport:
             "X-Timeout-Ms": str(max(1, int(limit * 1000))),
             **headers,
         }
+        place = self.place
+        # `tenure dev` and test clusters have their own way to tell one cluster from the next.
+        has_choice = len(place.nodes) > 1 and not place.dev and place is not Transport.test_place
+        if has_choice:
+            all_headers[ONLY_CLUSTER] = self._choice.chosen
         content = json_text(body).encode() if isinstance(body, dict) else body
         if isinstance(body, dict):
             all_headers["Content-Type"] = "application/json"
@@ -652,7 +659,14 @@ class Transport:
         reply = Reply(response.status, response.headers, response.body, node, sent_at)
         if reply.status >= 400:
             problem = reply.json()
-            raise of_problem(reply.status, problem if isinstance(problem, dict) else {})
+            refusal = of_problem(reply.status, problem if isinstance(problem, dict) else {})
+            if not has_choice or refusal.code != "wrong-cluster":
+                raise refusal
+            if self._choice.refused(node, all_headers[ONLY_CLUSTER], place.nodes):
+                raise Unreached(_OTHER_CLUSTER, sent=False)
+            raise Unavailable(f"{node}: {_OTHER_CLUSTER}", code="unreachable")
+        if ONLY_CLUSTER in reply.headers and not self._choice.served(node, reply.headers[ONLY_CLUSTER]):
+            raise Unreached(_OTHER_CLUSTER, sent=True)
         return reply
 
     def _connection(self, node: str, try_limit: float) -> tuple[http.client.HTTPConnection, bool]:
@@ -815,6 +829,9 @@ IDLE_MAX = 30.0
 #: OpenSSL's codes for a certificate that is not yet valid or has expired, and for one of an unknown authority.
 _WRONG_TIME = (9, 10)
 _UNKNOWN_ISSUER = (2, 7, 19, 20, 21)
+
+#: The reason why a client skips a node.
+_OTHER_CLUSTER = "it belongs to another cluster than the one that this client uses"
 
 #: The hint for a node that does not respond, if no cause is known.
 _START_HINT = "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
