@@ -173,7 +173,7 @@ pub async fn runs(client: &Client) -> Result<RunSurvey, Error> {
 
 /// Returns the next scheduled times of a schedule, at most `count`, as milliseconds since 1970.
 pub fn next_ticks(schedule: &ScheduleDetails, count: usize) -> Vec<UnixTime> {
-    let after = |date: &UnixTime| schedule.schedule.timing.after(*date, cron::next);
+    let after = |date: &UnixTime| schedule.schedule.timing.after_tick(*date, cron::next);
     // `u64::MAX` means that the schedule has no further scheduled time.
     let first = Some(schedule.next).filter(|next| !schedule.is_paused && next.0 < u64::MAX);
     std::iter::successors(first, after).take(count).collect()

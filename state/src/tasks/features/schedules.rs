@@ -55,6 +55,7 @@ use crate::answer::require;
 use crate::bounds::{MAX_KIND, QuotaShare, SCHEDULE_BYTES, check_size, full};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
@@ -424,23 +425,24 @@ impl Schedules {
         operation: &ScheduleOperation,
         submitter: &mut TickSubmitter<'_, '_>,
     ) -> Result<Answer, Refused> {
+        let rules = submitter.tasks.rules;
         match operation {
             ScheduleOperation::Define { name, schedule, next } => {
-                self.set(name, (**schedule).clone(), *next, submitter.room)?
+                self.set(name, (**schedule).clone(), *next, submitter.room, rules)?
             }
             ScheduleOperation::Replace { name, edition, schedule, next } => {
                 let is_current = self.record(name)?.schedule.edition() == *edition;
                 require(is_current || is_on(Bug::ReplacesChangedSchedule), RefusalCode::SCHEDULE_CHANGED, 0)?;
-                self.set(name, (**schedule).clone(), *next, submitter.room)?
+                self.set(name, (**schedule).clone(), *next, submitter.room, rules)?
             }
             ScheduleOperation::Set { name, schedule, next } => {
-                self.set(name, ScheduleDefinition::verbatim(schedule), *next, submitter.room)?
+                self.set(name, ScheduleDefinition::verbatim(schedule), *next, submitter.room, rules)?
             }
             ScheduleOperation::Remove(name) => drop(self.remove(name).ok_or(Refused::NotFound)?),
             ScheduleOperation::Pause(name) => self.change(name, |record| record.is_paused = true)?,
             ScheduleOperation::Resume { name, next } => self.change(name, |record| {
                 if record.is_paused {
-                    (record.is_paused, record.next) = (false, *next);
+                    (record.is_paused, record.next) = (false, record.without_repetition(*next, rules));
                     // Keep the counts of skipped ticks, but forget what the old next tick was waiting for.
                     record.tally = Tally { skips: record.tally.skips, ..Tally::default() };
                 }
@@ -464,7 +466,14 @@ impl Schedules {
 
     /// Adds a schedule, or replaces its definition and keeps its statistics. `room` is the number of bytes that may be
     /// added.
-    fn set(&mut self, name: &str, mut schedule: ScheduleDefinition, next: UnixTime, room: u64) -> Result<(), Refused> {
+    fn set(
+        &mut self,
+        name: &str,
+        mut schedule: ScheduleDefinition,
+        next: UnixTime,
+        room: u64,
+        rules: Rules,
+    ) -> Result<(), Refused> {
         if name.is_empty() {
             return Err(Refused::Invalid("a schedule needs a name".into()));
         }
@@ -478,7 +487,7 @@ impl Schedules {
                 // If the timing is unchanged, the earlier next tick stays. So a tick that is due is not lost, and an
                 // interval does not begin again.
                 let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
-                let next = if has_same_timing { old.next.min(next) } else { next };
+                let next = if has_same_timing { old.next.min(old.without_repetition(next, rules)) } else { next };
 
                 // Suppose that a schedule has reached its tick at 12:00, and the clock is set back to 08:00. The
                 // schedule then goes back, too, and remembers 12:00 in `returned_from`. If the clock jumps forward

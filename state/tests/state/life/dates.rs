@@ -108,6 +108,42 @@ fn missed_dates_that_may_overlap_come_in_portions() {
 }
 
 #[test]
+fn a_daily_schedule_runs_once_a_day_although_the_voters_have_other_time_zone_data() {
+    const DAY: u64 = 24 * HOUR;
+    fn daily(at_ms: u64, after: UnixTime) -> Option<UnixTime> {
+        (0..).map(|day| UnixTime(DATE + day * DAY + at_ms)).find(|date| *date > after)
+    }
+    let voters: [NextDate; 2] = [|_, _, after| daily(MINUTE, after), |_, _, after| daily(HOUR + MINUTE, after)];
+
+    // The bits of `leaders` choose the leader of each day, and `definers` chooses the node that serves clients.
+    for (leaders, definers) in (0..16).flat_map(|leaders| [0, 0b0110, 0b1111].map(|definers| (leaders, definers))) {
+        let mut world = World::scheduled(cron(), Overlap::Parallel, Missed::All);
+        for day in 0..4_usize {
+            let (leader, definer) = (voters[(leaders >> day) & 1], voters[(definers >> day) & 1]);
+            for minutes in [1, 30, 61, 90] {
+                let now = UnixTime(DATE + day as u64 * DAY + minutes * MINUTE);
+                world.tell(now.0);
+                if minutes == 30 {
+                    let (name, next) = (String::from("s"), definer("", "", now).unwrap());
+                    let schedule = Box::new(schedule_in(&world.state, "s").unwrap().schedule);
+                    let define = ScheduleOperation::Define { name, schedule, next };
+                    assert_eq!(world.client(Operation::Schedule(define)), Answer::Ok);
+                }
+                let due = world.state.due_dates(now, leader);
+                world.apply(Command::Ticks(due));
+                if world.minutes().len() > day {
+                    let (name, next) = (String::from("s"), definer("", "", now).unwrap());
+                    world.client(Operation::Schedule(ScheduleOperation::Pause(name.clone())));
+                    world.client(Operation::Schedule(ScheduleOperation::Resume { name, next }));
+                }
+            }
+        }
+        let days: Vec<u64> = world.minutes().iter().map(|minutes| minutes * MINUTE / DAY).collect();
+        assert_eq!(days, [0, 1, 2, 3], "{leaders:04b} {definers:04b}");
+    }
+}
+
+#[test]
 fn a_date_is_counted_with_its_reason() {
     let mut world = World::scheduled(every_minute(), Overlap::Skip, Missed::Once);
     world.lead(DATE + MINUTE);

@@ -17,8 +17,10 @@
 //! `decide` run on every replica. Their parameter `submitter` submits the task of a date, and gives access to the rest
 //! of the state.
 //!
-//! Two rare cases also appear here:
+//! These rare cases also appear here:
 //!
+//! * Another node has computed the next date with other time zone data, for example as 15:47 where the leader finds
+//!   16:47. The date runs as it is stored, and *stands for* the leader's nearest date, which does not run as well.
 //! * A leader's clock was a year ahead, so the schedule's next date is in the next year. Once the clock is corrected,
 //!   the leader proposes a *return*, which moves the schedule back (see `returns`).
 //! * This cluster was restored or recovered, and the original cluster may have run a date already. That date is *in
@@ -44,6 +46,7 @@ use super::{
     SkipReason, TickSubmitter, Timing,
 };
 use crate::calendar::TOLERANCE_MS;
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::InDoubtMark;
 use crate::types::{ClusterTime, TaskId, UnixTime};
@@ -134,7 +137,9 @@ impl DueDates {
         // most recent date always stays in it.
         let (mut dates, mut computed) = (VecDeque::new(), 0);
         while next <= now && dates.len() < MAX_TICKS && computed < COMPUTED_MAX {
-            let Some(after) = timing.after(next, cron) else { break };
+            // Only the stored date can come from another node.
+            let after = if next == record.next { timing.after_tick(next, cron) } else { timing.after(next, cron) };
+            let Some(after) = after else { break };
             if !runs_all_missed && dates.pop_front_if(|date| *date < late_before).is_some() {
                 passed += 1;
             }
@@ -150,6 +155,27 @@ impl DueDates {
         self.dates.len() <= MAX_TICKS
             && self.dates.is_sorted_by(|one, other| one < other)
             && self.dates.iter().all(|date| (self.expected..self.next).contains(date) && has_come(date))
+    }
+}
+
+impl Timing {
+    /// Returns the tick that follows a stored one, which may have been computed with other time zone data.
+    #[must_use]
+    pub fn after_tick(&self, tick: UnixTime, cron: NextDate) -> Option<UnixTime> {
+        self.after(tick.max(self.own_tick(tick, cron)), cron)
+    }
+
+    /// Returns the tick for which a stored one stands: the nearest one that `cron` finds, and the later of two.
+    fn own_tick(&self, tick: UnixTime, cron: NextDate) -> UnixTime {
+        let Self::Cron { .. } = self else { return tick };
+        let before = |ms: u64| UnixTime(tick.0.saturating_sub(ms));
+        let later = self.after(before(1), cron).filter(|later| later.0.abs_diff(tick.0) <= ZONE_SHIFT_MAX_MS);
+        if later == Some(tick) {
+            return tick;
+        }
+        let reach_ms = later.map_or(ZONE_SHIFT_MAX_MS + 1, |later| later.0.abs_diff(tick.0));
+        let nearer = std::iter::successors(self.after(before(reach_ms), cron), |date| self.after(*date, cron));
+        nearer.take_while(|date| *date < tick).last().or(later).unwrap_or(tick)
     }
 }
 
@@ -263,6 +289,16 @@ impl Schedules {
 }
 
 impl ScheduleRecord {
+    /// Returns the next date to store when a client defines the same timing again or resumes the schedule, and has
+    /// computed `next`. A date shortly after the last one may be that same date under other time zone data, so it does
+    /// not move the schedule back.
+    pub(super) fn without_repetition(&self, next: UnixTime, rules: Rules) -> UnixTime {
+        let follows_closely = |last: UnixTime| last < next && next.0 - last.0 <= ZONE_SHIFT_MAX_MS;
+        let is_cron = matches!(self.schedule.timing, Timing::Cron { .. });
+        let may_repeat = is_cron && self.last_tick.is_some_and(follows_closely);
+        if may_repeat && rules.keeps_planned_ticks() { next.max(self.next) } else { next }
+    }
+
     /// Returns true if the proposal fits the schedule's current state, and is not outdated. The schedule may have been
     /// paused, blocked or changed since the leader read it. Only a return may move a blocked schedule.
     pub(super) fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
@@ -370,6 +406,10 @@ const DATES_MAX: usize = 256;
 /// The maximum number of dates that are computed for one schedule. It is also the budget of computed dates for one
 /// list.
 const COMPUTED_MAX: usize = 2_000;
+
+/// The greatest difference between two versions of a time zone's rules that is recognised, in milliseconds. Countries
+/// usually move their clocks by one hour.
+const ZONE_SHIFT_MAX_MS: u64 = 3 * 3_600_000;
 
 /// The time after which a schedule that could not continue tries again.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
