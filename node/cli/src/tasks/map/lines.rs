@@ -71,23 +71,20 @@ pub(super) fn unreadable(error: io::Error) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("the input cannot be read: {error}"))
 }
 
-/// Removes the byte order marks that joined files leave at the beginning of a line. Returns true if there was one.
-pub(super) fn strip_marks(text: &mut Vec<u8>) -> bool {
+/// Removes the byte order marks that joined files leave at the beginning of a line.
+fn strip_marks(text: &mut Vec<u8>) {
     let marks = text.chunks(BOM_LEN).take_while(|chunk| *chunk == UTF8_MARK).count();
     text.drain(..marks * BOM_LEN);
-    marks > 0
 }
 
 /// The input, divided at NUL or at line ends. UTF-16 becomes UTF-8.
-pub(super) struct InputSplitter<R> {
+struct InputSplitter<R> {
     source: Fuse<io::Bytes<BufReader<WithFirstBytes<R>>>>,
     /// The code units (bytes, or units of UTF-16) that were read ahead to find the kind of line end.
     read_ahead: VecDeque<u16>,
     /// The characters that end an entry.
     endings: &'static [u8],
     encoding: Encoding,
-    /// True if the input begins with a byte order mark.
-    pub(super) has_mark: bool,
     is_null: bool,
     number: u64,
 }
@@ -107,7 +104,7 @@ enum Encoding {
 
 impl<R: Read> InputSplitter<R> {
     /// Reads the first bytes, because a byte order mark there gives the encoding.
-    pub(super) fn new(mut source: R, is_null: bool) -> io::Result<Self> {
+    fn new(mut source: R, is_null: bool) -> io::Result<Self> {
         let mut first = Vec::new();
         while first.len() < BOM_LEN && !is_null {
             // A terminal returns the bytes that it has, and the others only after the next line. So this reads byte
@@ -131,7 +128,7 @@ impl<R: Read> InputSplitter<R> {
         };
         let source = BufReader::new(Cursor::new(first.split_off(skipped)).chain(source)).bytes().fuse();
         let endings: &[u8] = if is_null { b"\0" } else { b"\r\n" };
-        Ok(Self { source, read_ahead: VecDeque::new(), endings, encoding, has_mark: skipped > 0, is_null, number: 0 })
+        Ok(Self { source, read_ahead: VecDeque::new(), endings, encoding, is_null, number: 0 })
     }
 
     /// Returns the characters that end a line in this input: LF, and also CR if the beginning has a CR but no LF. To
@@ -151,7 +148,7 @@ impl<R: Read> InputSplitter<R> {
     /// Returns the next entry with its number. Without `--null`, empty lines are counted but skipped.
     fn next(&mut self) -> io::Result<Option<InputLine>> {
         loop {
-            let Some((mut text, _)) = self.entry()? else { return Ok(None) };
+            let Some(mut text) = self.entry()? else { return Ok(None) };
             let is_whole = text.len() <= LINE_MAX;
             self.number += 1;
             if !self.is_null {
@@ -174,8 +171,8 @@ impl<R: Read> InputSplitter<R> {
         }
     }
 
-    /// Returns the next entry, and the character that ends it. An entry longer than [`LINE_MAX`] is truncated.
-    pub(super) fn entry(&mut self) -> io::Result<Option<(Vec<u8>, Option<u8>)>> {
+    /// Returns the next entry. An entry longer than [`LINE_MAX`] is truncated.
+    fn entry(&mut self) -> io::Result<Option<Vec<u8>>> {
         let (mut units, mut ending) = (Vec::new(), None);
         while let Some(unit) = self.next_unit()? {
             ending = u8::try_from(unit).ok().filter(|byte| self.endings.contains(byte));
@@ -190,7 +187,7 @@ impl<R: Read> InputSplitter<R> {
             Encoding::Bytes => units.iter().map(|unit| unit.to_le_bytes()[0]).collect(),
             Encoding::Utf16 { .. } => String::from_utf16_lossy(&units).into_bytes(),
         };
-        Ok((ending.is_some() || !text.is_empty()).then_some((text, ending)))
+        Ok((ending.is_some() || !text.is_empty()).then_some(text))
     }
 
     fn next_unit(&mut self) -> io::Result<Option<u16>> {
@@ -206,7 +203,7 @@ impl<R: Read> InputSplitter<R> {
     }
 }
 
-pub(super) const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
+const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// The byte order marks of UTF-8 and UTF-16.
 const BOMS: [&[u8]; 3] = [UTF8_MARK, &[0xff, 0xfe], &[0xfe, 0xff]];
@@ -240,6 +237,7 @@ mod tests {
     fn the_last_line_needs_no_end_and_empty_ones_are_no_entries() {
         assert_eq!(texts(b"a\n\nb", false), [b"a", b"b"]);
         assert_eq!(all(b"a\n\nb\n", false)[1].number, 3, "they count");
+        assert_eq!(texts("a\n\u{feff}b\n".as_bytes(), false), [b"a", b"b"], "joined lists have several marks");
         assert!(texts(b"", false).is_empty() && texts(b"\r\n\n", false).is_empty());
     }
 

@@ -5,12 +5,13 @@
 //!
 //! The placeholders are the same as in GNU parallel. Braces are also syntax of shells, `awk` and JSON, so every
 //! placeholder except `{}` must be enabled by a flag, such as `--paths` or `--csv`. Even then, `${1}` stays as it is,
-//! and `{{1}}` becomes `{1}`.
+//! and `{{1}}` becomes `{1}`. Without its flag, a placeholder such as `{2}` is text, because it may be part of a regular
+//! expression. But `{.}` or `{#}` is an error, because as text it would give all lines the same file name.
 //!
 //! `Template::parse` runs once, and splits each word of the command into pieces (`push_word`). `Template::command` then
 //! fills in these pieces for each row. The *header* is the list of column names, and is empty if the input has none.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 
 use api::diagnostic::{Code, Diagnostic};
@@ -103,7 +104,7 @@ impl Template {
     }
 
     /// Splits one word of the command into literal text and placeholders. Braces that `syntax` does not enable stay
-    /// literal, and the first such case becomes the hint.
+    /// literal or are an error, and the first literal case becomes the hint.
     fn push_word(&mut self, word: &[u8], syntax: Syntax, header: &[String]) -> Result<(), Diagnostic> {
         // The bytes of `word` before `consumed` are already in `pieces`.
         let (mut pieces, mut consumed) = (Vec::new(), 0);
@@ -119,11 +120,13 @@ impl Template {
 
             // Find the level of syntax that makes these braces a placeholder.
             let is_header_name = header.iter().any(|name| name == column);
+            let is_doubled = before.ends_with(b"{") && word[close..].starts_with(b"}}");
             let is_line_number = inner == "#" && !is_header_name && self.has_line_numbers;
-            if let Some((_, advice)) =
-                PARALLEL_PLACEHOLDERS.iter().find(|(sign, _)| inner == *sign && !is_header_name && !is_line_number)
-            {
-                self.hint.get_or_insert_with(|| unchanged_hint(&inner, advice));
+            if inner == "#" && !is_header_name && !is_line_number && !is_doubled {
+                return Err(disabled(&inner, "for the number of the line, add --line-numbers"));
+            }
+            if inner == "%" && !is_header_name {
+                self.hint.get_or_insert_with(|| unchanged_hint(&inner, SLOT_ADVICE));
             }
             let needed_syntax =
                 if is_line_number { Some(Syntax::Line) } else { Syntax::required_for(&inner, column, header) };
@@ -137,10 +140,14 @@ impl Template {
 
             // The braces are disabled, escaped, or a placeholder.
             let allows_escape = syntax > Syntax::Line || is_line_number;
-            let is_doubled = || before.ends_with(b"{") && word[close..].starts_with(b"}}");
             if needed_syntax > syntax {
-                self.hint = self.hint.take().or_else(|| syntax.hint(needed_syntax, &inner));
-            } else if allows_escape && is_doubled() {
+                let Some(advice) = syntax.advice(needed_syntax).filter(|_| !is_doubled) else { continue };
+                let selects_path_part = column != inner;
+                if selects_path_part {
+                    return Err(disabled(&inner, advice));
+                }
+                self.hint.get_or_insert_with(|| unchanged_hint(&inner, advice));
+            } else if allows_escape && is_doubled {
                 // Doubled braces escape a placeholder: `{{1}}` becomes the text `{1}`.
                 pieces.push(TemplatePiece::Text([before, &word[open + 1..close]].concat()));
                 consumed = close + 1;
@@ -176,16 +183,15 @@ impl Syntax {
         }
     }
 
-    /// Returns a hint at the flag that would enable a placeholder, which needs the level `needed`.
-    fn hint(self, needed: Self, inner: &str) -> Option<String> {
-        let advice = match (needed, self) {
-            (Self::Paths, _) => "for a part of the path, add --paths",
-            (Self::Numbers, _) => "for a column, add --csv or --tsv",
+    /// Returns the advice to add the flag that would enable a placeholder, which needs the level `needed`.
+    fn advice(self, needed: Self) -> Option<&'static str> {
+        match (needed, self) {
+            (Self::Paths, _) => Some("for a part of the path, add --paths"),
+            (Self::Numbers, _) => Some("for a column, add --csv or --tsv"),
             // Without a table, a word in braces is more likely a program of `awk`.
-            (Self::Names, Self::Numbers) => "for a named column, add --header",
-            _ => return None,
-        };
-        Some(unchanged_hint(inner, advice))
+            (Self::Names, Self::Numbers) => Some("for a named column, add --header"),
+            _ => None,
+        }
     }
 }
 
@@ -204,6 +210,22 @@ impl TemplatePiece {
             }
         }
     }
+}
+
+/// Returns the number of placeholders in a word that name a column of this header.
+pub(super) fn count_named(word: &OsStr, header: &[String]) -> usize {
+    let word = word.as_bytes();
+    let is_named = |&(open, close): &(usize, usize)| {
+        let inner = String::from_utf8_lossy(&word[open + 1..close]);
+        let (column, _) = split(&inner, header);
+        !word[..open].ends_with(b"$") && !column.is_empty() && header.iter().any(|name| name == column)
+    };
+    braces(word).filter(is_named).count()
+}
+
+fn disabled(inner: &str, advice: &str) -> Diagnostic {
+    Diagnostic::new(Code::Usage, format!("the placeholder `{{{inner}}}` needs a flag"))
+        .hint(format!("{advice}; if the braces are meant as text, also double them"))
 }
 
 fn unchanged_hint(inner: &str, advice: &str) -> String {
@@ -313,10 +335,8 @@ fn without_last_slashes(path: &[u8]) -> &[u8] {
 /// The suffixes of placeholders that select a part of a path, with the longer ones first.
 const PATH_SUFFIXES: [(&str, PathPart); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
 
-/// GNU parallel's placeholders `{#}` and `{%}`, for a job's number and its slot. Each has the advice for a command in
-/// which it stays plain text.
-const PARALLEL_PLACEHOLDERS: [(&str, &str); 2] =
-    [("#", "for the number of the line, add --line-numbers"), ("%", "for a unique name, use $TENURE_TASK in a shell")];
+/// The advice for `{%}`, which is GNU parallel's placeholder for a job's slot.
+const SLOT_ADVICE: &str = "for a unique name, use $TENURE_TASK in a shell";
 
 /// The note for a list of arguments as GNU parallel takes it.
 const LIST_HINT: &str =
@@ -349,8 +369,12 @@ mod tests {
             let word: String = (0..random.random_range(0..9))
                 .map(|_| char::from(*b"{{}}$1./a".choose(&mut random).unwrap()))
                 .collect();
-            assert_eq!(fill(&word, Syntax::Line, &["a {}"])[0], word.replace("{}", "a {}"));
-            assert!(parse(&word, Syntax::Numbers).is_ok(), "{word}");
+            match parse(&word, Syntax::Line) {
+                Ok(_) => assert_eq!(fill(&word, Syntax::Line, &["a {}"])[0], word.replace("{}", "a {}")),
+                Err(_) => assert!(word.contains(".}") || word.contains("/}"), "{word}"),
+            }
+            // A part of a named column, such as `{a.}`, also needs a header.
+            assert!(parse(&word, Syntax::Numbers).is_ok() || word.contains('a'), "{word}");
         }
     }
 
@@ -415,12 +439,26 @@ mod tests {
     }
 
     #[test]
+    fn a_placeholder_for_a_file_name_is_refused_without_its_flag() {
+        for (command, syntax, flag) in [
+            ("{.}.mp3", Syntax::Line, "--paths"),
+            ("out/{/}", Syntax::Line, "--paths"),
+            ("{2/.}", Syntax::Paths, "--csv"),
+            ("{file//}", Syntax::Numbers, "--header"),
+            ("out-{#}", Syntax::Names, "--line-numbers"),
+        ] {
+            assert!(format!("{:?}", parse(command, syntax).unwrap_err()).contains(flag), "{command}");
+        }
+        assert_eq!(fill("{{.}} ${.} {{#}}", Syntax::Line, &["a"]), ["{{.}}", "${.}", "{{#}}", "a"]);
+        assert_eq!(fill("{{.}}", Syntax::Paths, &["a"]), ["{.}", "a"]);
+    }
+
+    #[test]
     fn a_hint_names_the_missing_flag() {
         let hint = |command, syntax| parse(command, syntax).unwrap().hint.unwrap_or_default();
-        assert!(hint("{/.}", Syntax::Line).contains("--paths") && hint("{2.}", Syntax::Paths).contains("--csv"));
+        assert!(hint("a{2}", Syntax::Paths).contains("--csv"));
         assert!(hint("{file}", Syntax::Numbers).contains("--header"));
         assert!(hint("echo ::: a b", Syntax::Line).contains("from stdin"));
-        assert!(hint("out-{#}", Syntax::Line).contains("--line-numbers"));
         assert!(hint("out-{%}", Syntax::Line).contains("TENURE_TASK"));
         assert_eq!(hint("{print} ${1} ${#} {}", Syntax::Line), "");
     }

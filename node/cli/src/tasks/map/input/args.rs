@@ -1,12 +1,12 @@
 //! The flags that say how the input of `map` becomes tasks.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use encoding_rs::Encoding;
 
-use super::encodings;
-use super::table::{Quoting, TableDialect, is_separator};
+use super::rows::{CellSyntax, Quoting};
+use super::table::{TableDialect, is_separator};
 use crate::tasks::map::template::Syntax;
 use crate::tasks::options::{CommandOptions, headings};
 
@@ -48,8 +48,8 @@ pub(crate) struct InputArgs {
     /// Use the first row of the table as column names, for placeholders such as `{city}`
     #[arg(long, requires = "table", help_heading = headings::INPUT)]
     pub(super) header: bool,
-    /// Convert the table to UTF-8 from this encoding, such as `windows-1252` or `shift_jis`
-    #[arg(long, requires = "table", value_parser = encodings::find, value_name = "NAME")]
+    /// Encoding of a table without a byte order mark, such as `windows-1252` or `shift_jis` [default: utf-8]
+    #[arg(long, requires = "table", value_parser = encoding, value_name = "NAME")]
     #[arg(help_heading = headings::INPUT)]
     encoding: Option<&'static Encoding>,
     /// Submit tasks of this type instead of running a command. The input of each task is its line, or its table row as
@@ -79,10 +79,17 @@ impl InputArgs {
         };
         (self.csv || separator.is_some()).then_some(TableDialect {
             separator,
-            quoting,
-            trims: self.trim,
+            syntax: CellSyntax { quoting, trims: self.trim },
             encoding: self.encoding,
+            has_header: self.header,
         })
+    }
+
+    /// Returns the words that may contain placeholders.
+    pub(super) fn words(&self) -> impl Iterator<Item = &OsStr> {
+        let files = &self.command_options.files;
+        let paths = files.send.iter().chain(&files.returned).map(|path| path.as_os_str());
+        self.command.iter().map(OsString::as_os_str).chain(paths)
     }
 
     /// Returns the placeholders that the command may use: `{city}`, `{2}`, parts of a path, or only `{}`.
@@ -94,6 +101,11 @@ impl InputArgs {
             None => Syntax::Line,
         }
     }
+}
+
+fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("use a name such as windows-1252, latin1, macintosh, utf-16le, shift_jis or gbk")
 }
 
 /// Parses a separator. GNU parallel takes a regular expression, so its users write `\t` and `\|`.

@@ -11,15 +11,13 @@
 
 mod args;
 mod dry_run;
-mod encodings;
 mod files;
-mod joins;
 mod payloads;
+mod rows;
 mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -28,16 +26,15 @@ use api::text::truncated;
 use api::types::{NewTask, Schedule};
 pub(crate) use args::InputArgs;
 use files::{LineFiles, SharedFiles};
-use joins::{JoinedFileDetector, JoinedFileSign};
 use payloads::PayloadFormat;
 use protocol::text::hex;
 use sdk::handler::exec::{self, ExecPayload};
 use sha2::{Digest as _, Sha256};
-use table::{InputRow, InputTable, NOT_UTF8};
+use table::InputTable;
 use tokio::sync::mpsc;
 
 use super::lines::{self, InputLine};
-use super::template::{Syntax, Template};
+use super::template::{Syntax, Template, count_named};
 use crate::shell::output::Output;
 use crate::tasks::options::{payload_task, real_folder};
 use crate::tasks::sending::{Packed, SentPath};
@@ -145,49 +142,26 @@ impl Input {
         receiver
     }
 
-    /// Passes each item to `take`, as long as it returns true. For a table, it skips repeated headers, and warns once
-    /// of each kind of suspicious row.
+    /// Passes each item to `take`, as long as it returns true.
     fn for_each(self, mut take: impl FnMut(InputItem) -> bool) -> Result<(), Diagnostic> {
         let Self { args, source, exec, shared, output } = self;
         // Without a dialect, the input is not a table, and each line is one cell.
         let Some(dialect) = args.dialect() else {
             let payloads = payloads(&args, exec, shared, &[], &output)?;
-            let take_line =
-                |line: InputLine| take(InputItem::new(InputRow { cells: vec![line.text.clone()], line }, &payloads));
+            let take_line = |line: InputLine| take(InputItem::new(std::slice::from_ref(&line.text), &line, &payloads));
             return lines::for_each(source, args.null, |text| output.warning(text), take_line);
         };
 
-        let mut table = InputTable::open(source, dialect)?;
-        if args.header && !table.read_header()? {
+        let table =
+            InputTable::read(source, dialect, |header| args.words().map(|word| count_named(word, header)).sum())?;
+        if args.header && table.header().is_empty() {
             return Ok(());
         }
-        let payloads = payloads(&args, exec, shared, &table.header, &output)?;
-        let (mut join_detector, mut reported_signs) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
-        let (mut has_warned_of_padding, mut has_warned_of_encoding) = (false, false);
-        while let Some(row) = table.next_row()? {
-            // A *join* is a row at which another file begins, in a table that was made with `cat *.csv`. Each sign of a
-            // join is reported once.
-            let join = join_detector.find(&row, table.is_at_new_file())?;
-            if let Some(join) = join
-                && reported_signs.insert(join)
-            {
-                output.warning(&join.warning(row.line.number));
-            }
-            if join == Some(JoinedFileSign::Header) {
-                continue;
-            }
-
-            if !has_warned_of_padding && table.has_padding(&row) {
-                let line = row.line.number;
-                output.warning(&format!("line {line} has spaces around a cell, which are kept; --trim removes them"));
-                has_warned_of_padding = true;
-            }
-            let item = InputItem::new(row, &payloads);
-            if !has_warned_of_encoding && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
-                output.warning(&format!("line {} is passed on unchanged, but {NOT_UTF8}", item.number));
-                has_warned_of_encoding = true;
-            }
-            if !take(item) {
+        let payloads = payloads(&args, exec, shared, table.header(), &output)?;
+        for row in table.rows() {
+            let cells = Vec::from_iter(row.cells.into_iter().map(String::into_bytes));
+            let line = InputLine { number: row.line, text: row.text.into(), refusal: None };
+            if !take(InputItem::new(&cells, &line, &payloads)) {
                 break;
             }
         }
@@ -196,9 +170,9 @@ impl Input {
 }
 
 impl InputItem {
-    fn new(InputRow { line, cells }: InputRow, payloads: &PayloadFormat) -> Self {
-        let InputLine { number, text, refusal } = line;
-        match refusal.map_or_else(|| payloads.for_line(number, &cells), Err) {
+    fn new(cells: &[Vec<u8>], line: &InputLine, payloads: &PayloadFormat) -> Self {
+        let InputLine { number, text, refusal } = line.clone();
+        match refusal.map_or_else(|| payloads.for_line(number, cells), Err) {
             Ok((payload, sent)) => Self { number, text, refusal: None, payload, sent },
             Err(why) => Self { number, text, refusal: Some(why), ..Self::default() },
         }

@@ -1,12 +1,10 @@
 //! The input of the task for a line or a row.
 
 use api::diagnostic::Diagnostic;
-use api::text::counted;
 use sdk::handler::exec::ExecPayload;
 use serde_json::{Value, json};
 
 use super::files::LineFiles;
-use super::table::NOT_UTF8;
 use crate::tasks::map::template::{Template, index};
 use crate::tasks::sending::SentPath;
 
@@ -56,16 +54,14 @@ impl PayloadFormat {
                 (exec, sent)
             }
             Self::Line => return Ok((cells.concat(), Vec::new())),
-            Self::Array => (Value::Array(strings(cells)?), Vec::new()),
-            Self::Object(names) if cells.len() < names.len() => {
-                return Err(format!("it has {}, but the header has {}", counted(cells.len(), "cell"), names.len()));
-            }
-            Self::Object(names) => (Value::Object(names.iter().cloned().zip(strings(cells)?).collect()), Vec::new()),
+            Self::Array => (Value::Array(strings(cells).collect()), Vec::new()),
+            Self::Object(names) => (Value::Object(names.iter().cloned().zip(strings(cells)).collect()), Vec::new()),
         };
         Ok((json.to_string().into_bytes(), sent))
     }
 }
 
-fn strings(cells: &[Vec<u8>]) -> Result<Vec<Value>, String> {
-    cells.iter().map(|cell| str::from_utf8(cell).map(Value::from).map_err(|_| NOT_UTF8.to_owned())).collect()
+/// Returns the cells of a table, which was decoded, as JSON strings.
+fn strings(cells: &[Vec<u8>]) -> impl Iterator<Item = Value> {
+    cells.iter().map(|cell| Value::from(String::from_utf8_lossy(cell)))
 }

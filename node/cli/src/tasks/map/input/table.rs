@@ -1,374 +1,186 @@
-//! The rows of a CSV or TSV file, as spreadsheets save it.
+//! A CSV or TSV file, as spreadsheets save it.
 //!
-//! `tenure map --csv` runs one task for each row. A *line* is a line of the file, and a *row* spans several lines if a
-//! quoted cell contains line breaks. A malformed row gets a *refusal*, the reason why it must not run, and reading
-//! continues. The input may be several files that were concatenated, so a byte order mark or a *declaration* such as
-//! `sep=;` can also occur in the middle.
-//!
-//! The parser of `csv_core` accepts any input: it drops misplaced quotes, and an open quote takes all later rows into
-//! its cell. So it gets one line at a time, and each row is compared with its text. For example, the parser reads
-//! `"a"b` as the cell `ab`. That cell would be written as `"ab"`, which differs from the text, so the row is refused.
-//!
-//! There are two layers. `DecodedLines` splits the input into lines and converts them to UTF-8. `InputTable::next_row`
-//! joins lines into a row (`read_row`), and then checks the row (`refusal`).
+//! A file does not say which character separates its columns, or if it has titles above its header. So the table is
+//! read whole, and each *layout* is tried: a separator with a number of title rows. A layout is *possible* if its
+//! header has the columns that the command names, and all its rows are well-formed and have the same number of cells.
+//! For example, `Name;Gain, dB` has the column `Name` only if semicolons separate it.
 //!
 //! # Invariants
 //!
-//! * The cells of a row without a refusal, quoted as in the file, give the text of the row. With `--trim`, that
-//!   text lacks the blanks around the cells, too.
-//! * A row has the number of the line in which it begins.
-//! * If it is uncertain where a row ends, the table ends with an error.
+//! * A table delivers rows only if exactly one layout is possible. So no row of a malformed or ambiguous table runs.
+//! * Only blank rows, titles and a first line such as `sep=;` are skipped.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::io::Read;
 
 use api::diagnostic::{Code, Diagnostic};
-use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-use encoding_rs::Encoding;
+use api::text::counted;
+use encoding_rs::{Encoding, UTF_8};
 
-use crate::tasks::map::lines::{InputLine, InputSplitter, LINE_MAX, UTF8_MARK, strip_marks, unreadable};
+use super::rows::{CellSyntax, LINE_ENDS, Row, Rows, invalid, is_blank, line_ends};
+use crate::tasks::map::lines::unreadable;
 
-/// A table that is read row by row.
-pub(super) struct InputTable<R> {
-    lines: DecodedLines<R>,
-    parser: Reader,
-    separator: u8,
-    /// The separator in a first line such as `sep=;`.
-    declared: Option<u8>,
-    quoting: Quoting,
-    trims: bool,
-    /// The names of the columns, if they were read.
-    pub(super) header: Vec<String>,
+/// A table that was read and checked.
+pub(super) struct InputTable {
+    text: String,
+    dialect: TableDialect,
+    layout: Layout,
 }
 
 /// The properties of a table that the user has named.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TableDialect {
     pub(super) separator: Option<u8>,
-    pub(super) quoting: Quoting,
-    /// True if blanks around cells are removed.
-    pub(super) trims: bool,
+    pub(super) syntax: CellSyntax,
     pub(super) encoding: Option<&'static Encoding>,
+    pub(super) has_header: bool,
 }
 
-/// The use of quotes to enclose cells. Spreadsheets write them with every separator, but `cut` and most databases do
-/// not.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Quoting {
-    /// Quotes enclose cells, as the user has said with `--csv`.
-    #[default]
-    Certain,
-    /// Quotes probably enclose cells. If they are plain text, two of them could merge several rows into one cell, so a
-    /// cell that looks like several rows is an error.
-    Assumed,
-    /// Quotes are ordinary characters.
-    Off,
+/// One way to read a table.
+#[derive(Clone, Debug, Default)]
+struct Layout {
+    separator: u8,
+    /// The number of rows above the header. Each has text only in its first cell.
+    titles: usize,
+    /// The line of the first row after the titles.
+    line: u64,
+    /// The trimmed cells of that row, or none if the row is malformed.
+    names: Vec<String>,
 }
 
-/// A row with its text.
-#[derive(Debug)]
-pub(super) struct InputRow {
-    /// The text of the whole row, the number of its first line, and its refusal, if it has one.
-    pub(super) line: InputLine,
-    pub(super) cells: Vec<Vec<u8>>,
-}
+impl InputTable {
+    /// Reads a table. `count_named` returns the number of placeholders that name a column of a header.
+    pub(super) fn read(
+        source: impl Read,
+        dialect: TableDialect,
+        count_named: impl Fn(&[String]) -> usize,
+    ) -> Result<Self, Diagnostic> {
+        let text = decode(source, dialect.encoding)?;
+        let (declared, text) = without_declaration(&text);
+        // Some programs of Windows write Ctrl-Z after the last row.
+        let text = format!("{}\n", text.trim_end_matches('\x1a'));
+        let table = Self { text, dialect, layout: Layout::default() };
 
-impl<R: Read> InputTable<R> {
-    /// Reads as much as is needed to know the separator.
-    pub(super) fn open(source: R, dialect: TableDialect) -> Result<Self, Diagnostic> {
-        let mut lines = DecodedLines::new(source, dialect.encoding)?;
-        let declared = lines.read_declaration()?;
-        let separator = dialect.separator.or(declared).map_or_else(|| lines.find_separator(), Ok)?;
-        let parser = ReaderBuilder::new().delimiter(separator).quoting(dialect.quoting != Quoting::Off).build();
-        let TableDialect { quoting, trims, .. } = dialect;
-        Ok(Self { lines, parser, separator, declared, quoting, trims, header: Vec::new() })
-    }
+        let separators = dialect.separator.or(declared).map_or_else(|| b",;\t".to_vec(), |separator| vec![separator]);
+        let named = |layout: &Layout| if dialect.has_header { count_named(&layout.names) } else { 0 };
+        // Titles are skipped only if the command shows that the header is below them.
+        let layout_for = |separator: u8| {
+            let plain = table.plain_layout(separator);
+            table.titled_layout(separator).filter(|titled| named(titled) > named(&plain)).unwrap_or(plain)
+        };
+        let mut layouts = Vec::from_iter(separators.into_iter().map(layout_for));
+        let most_named = layouts.iter().map(named).max();
+        layouts.retain(|layout| Some(named(layout)) == most_named);
 
-    /// Takes the next row as the header. Returns false if there is none.
-    pub(super) fn read_header(&mut self) -> Result<bool, Diagnostic> {
-        let Some(InputRow { line, cells }) = self.next_row()? else { return Ok(false) };
-        if let Some(why) = line.refusal {
-            return Err(invalid(line.number, &why));
+        let layout = table.choose(layouts)?;
+        // Spreadsheets fill a title row with empty cells, so it is as wide as a header.
+        if let Some(Layout { line, .. }) = table.titled_layout(layout.separator).filter(|_| layout.titles == 0) {
+            return Err(invalid(
+                layout.line,
+                "it could be the header or a title, because only its first cell has text",
+            )
+            .hint(format!("name the other columns, or remove the title with `tail -n +{line}`")));
         }
-        for cell in &cells {
-            let name = str::from_utf8(cell).map_err(|_| invalid(line.number, NOT_UTF8))?;
-            self.header.push(name.trim().to_owned());
-        }
-        Ok(true)
+        Ok(Self { layout, ..table })
     }
 
-    /// Returns the next row that is not blank.
-    pub(super) fn next_row(&mut self) -> Result<Option<InputRow>, Diagnostic> {
-        self.lines.is_after_bom = false;
-        while let Some(first) = self.lines.next_non_blank()? {
-            // A later declaration counts only if the table began with one, or if a new file begins here. Otherwise it
-            // is an ordinary row.
-            let may_be_declaration = self.declared.is_some() || self.is_at_new_file();
-            match declaration(&first.text).filter(|_| may_be_declaration) {
-                Some(separator) if separator == self.declared.unwrap_or(self.separator) => continue,
-                Some(_) => return Err(invalid(first.number, "it declares another separator").hint(ONE_BY_ONE)),
-                None => {}
-            }
-            let mut row = self.read_row(first)?;
-            row.line.refusal = self.refusal(&row)?;
-            if !row.cells.iter().all(|cell| is_blank(cell)) {
-                return Ok(Some(row));
-            }
-        }
-        Ok(None)
+    /// Returns the names of the columns, or none if the table has no header or is empty.
+    pub(super) fn header(&self) -> &[String] {
+        if self.dialect.has_header { &self.layout.names } else { &[] }
     }
 
-    /// Returns true if the latest row follows a byte order mark within the input.
-    pub(super) fn is_at_new_file(&self) -> bool {
-        self.lines.is_after_bom
+    /// Returns the rows below the header.
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        let rows = self.split(self.layout.separator).skip(self.layout.titles + usize::from(self.dialect.has_header));
+        rows.map(|row| row.expect("the layout was checked"))
     }
 
-    /// Returns true if a cell of a row has blanks around it, outside of quotes.
-    pub(super) fn has_padding(&self, row: &InputRow) -> bool {
-        self.without_padding(&row.line.text, false).len() < row.line.text.len()
+    fn split(&self, separator: u8) -> Rows<'_> {
+        Rows::new(&self.text, separator, self.dialect.syntax)
     }
 
-    /// Removes the blanks around cells from a part of a row, if the user has asked for that.
-    fn trimmed(&self, text: Vec<u8>, is_quoted: bool) -> Vec<u8> {
-        if self.trims { self.without_padding(&text, is_quoted) } else { text }
+    /// Returns the layout without titles.
+    fn plain_layout(&self, separator: u8) -> Layout {
+        let first = self.split(separator).next().and_then(Result::ok);
+        first.map_or(Layout { separator, ..Layout::default() }, |row| Layout::new(separator, 0, &row))
     }
 
-    /// Returns a part of a row without the blanks around its cells. `is_quoted` is true if it begins within quotes.
-    ///
-    /// For example, ` a , " b " ` becomes `a," b "`. Blanks within quotes stay, so the loop tracks the quotes.
-    fn without_padding(&self, text: &[u8], mut is_quoted: bool) -> Vec<u8> {
-        // The bytes from `content_end` on are blanks, which are removed if the cell ends after them.
-        let (mut kept, mut content_end) = (Vec::with_capacity(text.len()), 0);
-        // `is_at_cell_start`: the cell has had only blanks so far.
-        // `quote_may_open`: a quote would open quotes here, because it begins the cell or is the second half of a
-        // doubled quote.
-        let (mut is_at_cell_start, mut quote_may_open) = (!is_quoted, !is_quoted);
-        for &byte in text {
-            let ends_cell = !is_quoted && (byte == self.separator || has_line_end(&[byte]));
-            let is_padding = !is_quoted && !ends_cell && b" \t".contains(&byte);
-            if is_padding && is_at_cell_start {
-                continue;
-            }
-            if ends_cell {
-                kept.truncate(content_end);
-            }
-            kept.push(byte);
-            if !is_padding {
-                content_end = kept.len();
-            }
-
-            // Update the flags for the next byte. A quote in the middle of an unquoted cell is an ordinary character.
-            let is_quote = byte == b'"' && self.quoting != Quoting::Off && (is_quoted || quote_may_open);
-            is_quoted ^= is_quote;
-            (is_at_cell_start, quote_may_open) = (ends_cell, is_quote || ends_cell);
-        }
-        kept.truncate(content_end);
-        kept
+    /// Returns the layout with titles, if the table has a header and its first rows may be titles.
+    fn titled_layout(&self, separator: u8) -> Option<Layout> {
+        let mut rows = self.split(separator).map_while(Result::ok).take_while(|_| self.dialect.has_header).enumerate();
+        let (titles, row) = rows.find(|(_, row)| !row.cells[1..].iter().all(|cell| is_blank(cell)))?;
+        (titles > 0).then(|| Layout::new(separator, titles, &row))
     }
 
-    /// Parses the row that begins with `line`. It reads further lines while a quoted cell is open.
-    fn read_row(&mut self, mut line: InputLine) -> Result<InputRow, Diagnostic> {
-        line.text = self.trimmed(line.text, false);
-        // `parsed` is the number of bytes of the row that the parser has received.
-        let (mut cells, mut parsed) = (vec![Vec::new()], 0);
-        while !self.parse(&line.text[parsed..], &mut cells) {
-            parsed = line.text.len();
-            match self.lines.next_line()? {
-                Some(next) if parsed + next.text.len() <= LINE_MAX + 1 => {
-                    line.text.extend(self.trimmed(next.text, true))
-                }
-                Some(_) => return Err(unclosed(line.number).cause(format!("a row has at most {LINE_MAX} bytes"))),
-                None => return Err(unclosed(line.number)),
-            }
-        }
-        // Remove the line end.
-        line.text.pop();
-        Ok(InputRow { line, cells })
-    }
-
-    /// Adds a line to the cells. Returns true if it ends the row.
-    fn parse(&mut self, mut text: &[u8], cells: &mut Vec<Vec<u8>>) -> bool {
-        let mut buffer = vec![0; text.len()];
-        while !text.is_empty() {
-            let (result, read, written) = self.parser.read_field(text, &mut buffer);
-            cells.last_mut().expect("a row begins with a cell").extend_from_slice(&buffer[..written]);
-            text = &text[read..];
-            match result {
-                ReadFieldResult::Field { record_end: true } => return true,
-                ReadFieldResult::Field { record_end: false } => cells.push(Vec::new()),
-                _ => {}
-            }
-        }
-        false
-    }
-
-    /// Returns the reason why a row must not run, or `None` for a good row. Returns an error, which ends the table, if
-    /// it is uncertain where the row ends.
-    fn refusal(&self, row: &InputRow) -> Result<Option<String>, Diagnostic> {
-        let (cells, columns) = (row.cells.len(), self.header.len());
-        let has_extra_cells = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
-        let may_be_rows = |cell: &Vec<u8>| has_line_end(cell) && cell.contains(&self.separator);
-        if self.quoting == Quoting::Assumed && row.cells.iter().any(may_be_rows) {
-            return Err(invalid(row.line.number, "its quotes enclose what may be several rows")
-                .hint("add --no-quotes if quotes are plain text, or --csv if this is one cell"));
-        }
-        match first_misquoted_cell(row).filter(|_| self.quoting != Quoting::Off) {
-            // A quote of a later row has probably closed the cell.
-            Some(_) if has_line_end(&row.line.text) => Err(unclosed(row.line.number)),
-            Some(index) => Ok(Some(format!("cell {} has text outside its quotes; {QUOTING}", index + 1))),
-            None => Ok(has_extra_cells.then(|| format!("it has {cells} cells, but the header has {columns}"))),
-        }
-    }
-}
-
-/// The decoded lines of a table, each with a CR or an LF at its end. The LF of a CRLF comes as a line of its own.
-struct DecodedLines<R> {
-    /// Splits the input at each CR or LF. An *entry* is the bytes of one line, with the byte that has ended it.
-    entries: InputSplitter<R>,
-    encoding: Option<&'static Encoding>,
-    /// Lines that were read and put back.
-    ahead: VecDeque<InputLine>,
-    /// The number of the last line that was read from the input. The LF of a CRLF does not count.
-    number: u64,
-    is_after_cr: bool,
-    /// True if a byte order mark was skipped since the previous row.
-    is_after_bom: bool,
-    /// True after a byte order mark. From there on, a line that is valid UTF-8 is taken unchanged, and `encoding`
-    /// applies only to the other lines.
-    has_utf8: bool,
-}
-
-impl<R: Read> DecodedLines<R> {
-    fn new(source: R, encoding: Option<&'static Encoding>) -> Result<Self, Diagnostic> {
-        let splits_at_nul = false;
-        let entries = InputSplitter::new(source, splits_at_nul).map_err(unreadable)?;
-        // After a byte order mark, the splitter returns UTF-8, even for UTF-16 input. So if the user has named UTF-16,
-        // which is not ASCII-compatible, nothing is left to decode. Without a mark, UTF-16 cannot be split into lines.
-        let has_utf8 = entries.has_mark;
-        let encoding = encoding.filter(|encoding| !has_utf8 || encoding.is_ascii_compatible());
-        if encoding.is_some_and(|encoding| !encoding.is_ascii_compatible()) {
-            return Err(invalid(1, "UTF-16 needs a byte order mark").hint("convert the table to UTF-8 with `iconv`"));
-        }
-        Ok(Self {
-            entries,
-            encoding,
-            ahead: VecDeque::new(),
-            number: 0,
-            is_after_cr: false,
-            is_after_bom: false,
-            has_utf8,
-        })
-    }
-
-    /// Reads Excel's first line `sep=;`, if it is there, and returns its separator.
-    fn read_declaration(&mut self) -> Result<Option<u8>, Diagnostic> {
-        let Some(first) = self.next_non_blank()? else { return Ok(None) };
-        let declared = declaration(&first.text);
-        if declared.is_none() {
-            self.ahead.push_back(first);
-        }
-        Ok(declared)
-    }
-
-    /// Detects the separator: the comma, semicolon or tab that the first row has outside quotes. It does not look at
-    /// later rows, because the program that writes the input may not have produced them yet.
-    fn find_separator(&mut self) -> Result<u8, Diagnostic> {
-        let (mut found, mut row, mut size) = (BTreeSet::new(), VecDeque::new(), 0);
-        let (mut is_quoted, mut quote_may_open) = (false, true);
-        // Read the lines of the first row, tracking the quotes as `without_padding` does.
-        while let Some(line) = self.next_line()? {
-            for &byte in &line.text {
-                let is_quote = byte == b'"' && (is_quoted || quote_may_open);
-                let separates = !is_quoted && b",;\t".contains(&byte);
-                is_quoted ^= is_quote;
-                quote_may_open = is_quote || separates;
-                found.extend(separates.then_some(byte));
-            }
-            size += line.text.len();
-            row.push_back(line);
-            if !is_quoted || size > LINE_MAX {
-                break;
-            }
-        }
-        // Put the lines back, so that the row is read again.
-        self.ahead = row;
-        // Two different candidates are ambiguous. Without any, the table has one column, and the comma is assumed.
-        match (found.pop_first(), found.pop_first()) {
-            (Some(one), Some(other)) => {
-                let (one, other) = (one.escape_ascii(), other.escape_ascii());
-                Err(invalid(self.ahead[0].number, &format!("both `{one}` and `{other}` could separate its columns"))
+    /// Returns the only possible layout.
+    fn choose(&self, mut layouts: Vec<Layout>) -> Result<Layout, Diagnostic> {
+        // If none is possible, the error of the widest one is the most helpful.
+        layouts.sort_by_key(|layout| std::cmp::Reverse(layout.names.len()));
+        let checks = Vec::from_iter(layouts.iter().map(|layout| self.check(layout)));
+        let mut possible =
+            layouts.iter().zip(&checks).filter(|(layout, check)| check.is_ok() && layout.names.len() > 1);
+        match (possible.next(), possible.next()) {
+            (Some((one, _)), Some((other, _))) => {
+                let (one, other) = (one.separator.escape_ascii(), other.separator.escape_ascii());
+                Err(Diagnostic::new(Code::Usage, format!("both `{one}` and `{other}` could separate the columns"))
                     .hint(format!("add --colsep '{one}' or --colsep '{other}'")))
             }
-            (only, _) => Ok(only.unwrap_or(b',')),
+            (Some((only, _)), None) => Ok(only.clone()),
+            // The table has one column if no separator occurs in it.
+            (None, _) => checks.iter().try_for_each(Result::clone).map(|()| layouts[0].clone()),
         }
     }
 
-    /// Returns the next line that is not blank, without its byte order marks. The next row begins in it.
-    fn next_non_blank(&mut self) -> Result<Option<InputLine>, Diagnostic> {
-        while let Some(mut line) = self.next_line()? {
-            self.is_after_bom |= strip_marks(&mut line.text);
-            if !is_blank(&line.text) {
-                return Ok(Some(line));
+    /// Checks that all rows of a layout are well-formed, and as wide as the first.
+    fn check(&self, layout: &Layout) -> Result<(), Diagnostic> {
+        let check = |row: Result<Row<'_>, Diagnostic>| {
+            let Row { line, cells, .. } = row?;
+            if cells.len() == layout.names.len() {
+                return Ok(());
             }
-        }
-        Ok(None)
-    }
-
-    fn next_line(&mut self) -> Result<Option<InputLine>, Diagnostic> {
-        if let Some(line) = self.ahead.pop_front() {
-            return Ok(Some(line));
-        }
-        let Some((text, ending)) = self.entries.entry().map_err(unreadable)? else { return Ok(None) };
-        let ends_crlf = self.is_after_cr && text.is_empty() && ending == Some(b'\n');
-        self.number += u64::from(!ends_crlf);
-        self.is_after_cr = ending == Some(b'\r');
-        self.has_utf8 |= text.starts_with(UTF8_MARK);
-        let mut text = self.decode(text)?;
-        text.push(ending.unwrap_or(b'\n'));
-        Ok(Some(InputLine { number: self.number, text, refusal: None }))
-    }
-
-    fn decode(&self, text: Vec<u8>) -> Result<Vec<u8>, Diagnostic> {
-        if text.contains(&0) {
-            return Err(invalid(self.number, "it contains a NUL byte").hint("save the table as CSV in UTF-8"));
-        }
-        if text.len() > LINE_MAX {
-            return Err(invalid(self.number, &format!("it is longer than {LINE_MAX} bytes")));
-        }
-        let is_utf8 = self.has_utf8 && str::from_utf8(&text).is_ok();
-        let Some(encoding) = self.encoding.filter(|_| !is_utf8) else { return Ok(text) };
-        match encoding.decode_without_bom_handling_and_without_replacement(&text) {
-            Some(decoded) => Ok(decoded.into_owned().into_bytes()),
-            None => Err(invalid(self.number, &format!("it is not {}", encoding.name())).hint("check --encoding")),
-        }
+            let why =
+                format!("it has {}, but line {} has {}", counted(cells.len(), "cell"), layout.line, layout.names.len());
+            Err(invalid(line, &why).hint(SAME_WIDTH))
+        };
+        let checked = self.split(layout.separator).skip(layout.titles).try_for_each(check);
+        checked
+            .map_err(|error| error.cause(format!("the separator is taken to be `{}`", layout.separator.escape_ascii())))
     }
 }
 
-/// Returns the separator of a line such as `sep=;`.
-fn declaration(line: &[u8]) -> Option<u8> {
-    let bare: Vec<u8> = line.iter().filter(|byte| **byte != b'"').map(u8::to_ascii_lowercase).collect();
-    // Exactly two bytes must follow: the separator and the line end.
-    let &[separator, _] = bare.strip_prefix(b"sep=")? else { return None };
-    is_separator(separator).then_some(separator)
+impl Layout {
+    fn new(separator: u8, titles: usize, first: &Row<'_>) -> Self {
+        let names = first.cells.iter().map(|cell| cell.trim().to_owned()).collect();
+        Self { separator, titles, line: first.line, names }
+    }
 }
 
-/// Returns the index of the first cell that has text after its closing quote, or blanks before its opening one.
-fn first_misquoted_cell(row: &InputRow) -> Option<usize> {
-    let mut rest = row.line.text.as_slice();
-    row.cells.iter().position(|cell| {
-        let has_quotes = rest.starts_with(b"\"") || cell.trim_ascii_start().starts_with(b"\"");
-        let written = if has_quotes { in_quotes(cell) } else { cell.clone() };
-        let differs = !rest.starts_with(&written);
-        // Skip the cell and the separator after it.
-        rest = rest.get(written.len() + 1..).unwrap_or_default();
-        differs
-    })
+/// Reads the whole input as text: by its byte order mark, else in the given encoding, else as UTF-8.
+fn decode(source: impl Read, encoding: Option<&'static Encoding>) -> Result<String, Diagnostic> {
+    let mut bytes = Vec::new();
+    if source.take(TABLE_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 > TABLE_MAX {
+        return Err(Diagnostic::new(Code::Usage, "the table is larger than 1 GiB").hint("split it into several runs"));
+    }
+    let (text, encoding, is_malformed) = encoding.unwrap_or(UTF_8).decode(&bytes);
+    let line_of = |offset: usize| line_ends(&text[..offset]) + 1;
+    if let Some(offset) = text.find('\0') {
+        return Err(invalid(line_of(offset), "it contains a NUL byte")
+            .hint("save the table as CSV, or name its encoding, for example --encoding utf-16le"));
+    }
+    match text.find(char::REPLACEMENT_CHARACTER).filter(|_| is_malformed) {
+        Some(offset) => Err(invalid(line_of(offset), &format!("it is not {}", encoding.name()))
+            .hint("name the encoding of the table, for example --encoding windows-1252")),
+        None => Ok(text.into_owned()),
+    }
 }
 
-/// Returns a cell as CSV writes it in quotes: `a"b` becomes `"a""b"`.
-fn in_quotes(cell: &[u8]) -> Vec<u8> {
-    // Each part between quotes is enclosed in quotes, so two neighbouring parts get a doubled quote between them.
-    cell.split(|byte| *byte == b'"').flat_map(|part| [&b"\""[..], part, &b"\""[..]].concat()).collect()
+/// Returns the separator of Excel's first line `sep=;`, if it is there, and the text in which that line is empty.
+fn without_declaration(text: &str) -> (Option<u8>, &str) {
+    let text = text.trim_start_matches('\u{feff}');
+    let (first, rest) = text.split_at(text.find(LINE_ENDS).unwrap_or(0));
+    match first.trim_matches('"').as_bytes() {
+        &[b's', b'e', b'p', b'=', separator] if is_separator(separator) => (Some(separator), rest),
+        _ => (None, text),
+    }
 }
 
 /// Returns true if this character can separate columns.
@@ -376,28 +188,8 @@ pub(super) fn is_separator(byte: u8) -> bool {
     byte != b'"' && (byte.is_ascii_punctuation() || b" \t".contains(&byte))
 }
 
-fn has_line_end(text: &[u8]) -> bool {
-    text.iter().any(|byte| b"\r\n".contains(byte))
-}
+const SAME_WIDTH: &str =
+    "remove any title or note, and quote the cells that contain the separator; or name another separator with --colsep";
 
-fn is_blank(text: &[u8]) -> bool {
-    text.iter().all(|byte| byte.is_ascii_whitespace() || *byte == END_OF_FILE)
-}
-
-pub(super) fn invalid(number: u64, why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Usage, format!("cannot read line {number}: {why}"))
-}
-
-fn unclosed(number: u64) -> Diagnostic {
-    invalid(number, "a quote is not closed at the end of its cell").hint(QUOTING)
-}
-
-pub(super) const NOT_UTF8: &str = "it is not UTF-8; name its encoding, for example --encoding windows-1252";
-
-pub(super) const ONE_BY_ONE: &str =
-    "if files were joined, give them the same columns and separator, or run them separately";
-
-const QUOTING: &str = "quote the whole cell and double the quotes within it, or use --no-quotes with --tsv or --colsep";
-
-/// Ctrl-Z, which some programs of Windows write after the last row.
-const END_OF_FILE: u8 = 0x1a;
+/// Maximum size of a table, in bytes.
+const TABLE_MAX: u64 = 1 << 30;

@@ -5,11 +5,13 @@ use std::io::Cursor;
 use std::os::unix::ffi::OsStringExt as _;
 
 use clap::{Args as _, Command, FromArgMatches as _};
+use encoding_rs::WINDOWS_1252;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use sdk::handler::word::Word;
 
+use super::rows::CellSyntax;
 use super::table::TableDialect;
 use super::*;
 use crate::shell::output::{Color, Format};
@@ -36,9 +38,10 @@ fn read(flags: &str, file: &[u8]) -> Vec<String> {
     std::iter::from_fn(|| items.blocking_recv()).map(shown).collect()
 }
 
-fn rows(file: &[u8], separator: Option<u8>) -> Result<Vec<InputRow>, Diagnostic> {
-    let mut table = InputTable::open(file, TableDialect { separator, ..TableDialect::default() })?;
-    std::iter::from_fn(|| table.next_row().transpose()).collect()
+/// Returns the line and the cells of each row. The command names the column `name`.
+fn rows(file: &[u8], dialect: TableDialect) -> Result<Vec<(u64, Vec<String>)>, Diagnostic> {
+    let table = InputTable::read(file, dialect, |header| count_named("{name}".as_ref(), header))?;
+    Ok(table.rows().map(|row| (row.line, row.cells)).collect())
 }
 
 fn random_text(random: &mut StdRng, parts: &[&str], most: usize) -> String {
@@ -46,139 +49,117 @@ fn random_text(random: &mut StdRng, parts: &[&str], most: usize) -> String {
 }
 
 #[test]
-fn a_table_is_the_same_however_it_was_saved() {
-    let mut random = StdRng::seed_from_u64(1);
-    for _ in 0..150 {
+fn a_table_is_the_same_however_it_was_saved_or_is_refused_as_ambiguous() {
+    let (mut random, mut ambiguous) = (StdRng::seed_from_u64(1), 0);
+    for _ in 0..400 {
         let separator = *[",", ";", "\t"].choose(&mut random).unwrap();
         let ending = *["\n", "\r\n", "\r"].choose(&mut random).unwrap();
-        let mut file = if random.random_bool(0.3) { format!("sep={separator}{ending}") } else { String::new() };
+        let (has_header, is_declared) = (random.random_bool(0.5), random.random_bool(0.2));
+        let mut file = if is_declared { format!("sep={separator}{ending}") } else { String::new() };
+        if has_header {
+            let titles = [format!("Runs{ending}"), format!("May{separator}{separator}{ending}")];
+            file += &random_text(&mut random, &[titles[0].as_str(), titles[1].as_str()], 2);
+            let gain = if separator == "," { "\"Gain, dB\"" } else { "Gain, dB" };
+            file += &([gain, "name", ""].join(separator) + ending);
+        }
         let mut expected = Vec::new();
         for _ in 0..3 {
             file += &random_text(&mut random, &[ending, format!("{separator}{ending}").as_str()], 2);
-            let parts = ["a", " ", "\"", ",", ";", "\t", "\n", "\r\n", "\u{d0a}"];
+            let parts = ["a", " ", "\"", ",", ";", "\t", "\n", "\r\n", "ö", "€"];
             let cells = ["", "x", ""].map(|end| random_text(&mut random, &parts, 3) + end);
-            let number = file.replace("\r\n", "\n").split(['\r', '\n']).count() as u64;
-            expected.push((number, cells.clone().map(String::into_bytes).to_vec(), None::<String>));
+            expected.push((file.replace("\r\n", "\n").split(['\r', '\n']).count() as u64, cells.to_vec()));
+            // As a spreadsheet does, this leaves the other separators unquoted.
             let written = cells.map(|cell| {
-                let has_quotes = cell.contains(['"', ',', ';', '\t', '\n']) || random.random_bool(0.2);
+                let has_quotes = cell.contains(['"', '\n']) || cell.contains(separator) || random.random_bool(0.2);
                 if has_quotes { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
             });
             file += &(written.join(separator) + ending);
         }
+
         let marked = format!("\u{feff}{file}{separator}{ending}");
-        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [file.trim_end_matches(ending).as_bytes(), marked.as_bytes(), wide.as_slice()] {
-            let found =
-                rows(bytes, None).unwrap().into_iter().map(|row| (row.line.number, row.cells, row.line.refusal));
-            assert_eq!(found.collect::<Vec<_>>(), expected, "{file:?}");
+        let wide = |encode: fn(u16) -> [u8; 2]| Vec::from_iter(marked.encode_utf16().flat_map(encode));
+        for (bytes, encoding) in [
+            (file.trim_end_matches(ending).as_bytes().to_vec(), None),
+            (marked.as_bytes().to_vec(), Some(WINDOWS_1252)),
+            (wide(u16::to_le_bytes), None),
+            (wide(u16::to_be_bytes), None),
+            (WINDOWS_1252.encode(&file).0.into_owned(), Some(WINDOWS_1252)),
+        ] {
+            let dialect = TableDialect { encoding, has_header, ..TableDialect::default() };
+            match rows(&bytes, dialect) {
+                Ok(found) => assert_eq!(found, expected, "{file:?}"),
+                Err(error) => {
+                    assert!(error.message.starts_with("both ") && !has_header && !is_declared, "{file:?}: {error:?}");
+                    let named = TableDialect { separator: Some(separator.as_bytes()[0]), ..dialect };
+                    assert_eq!(rows(&bytes, named).unwrap(), expected, "{file:?}");
+                    ambiguous += 1;
+                }
+            }
         }
     }
-}
-
-#[test]
-fn joined_files_give_the_rows_of_each() {
-    let mut random = StdRng::seed_from_u64(3);
-    for _ in 0..100 {
-        let (flags, header) =
-            *[("--csv -- a", ""), ("--csv --header -- a", "\"name\";sum\r\n")].choose(&mut random).unwrap();
-        let commands = |file: &[u8]| -> Vec<String> {
-            read(flags, file).iter().map(|item| item.split_once(' ').unwrap().1.to_owned()).collect()
-        };
-        let declaration = random_text(&mut random, &["sep=;\n"], 1);
-        let rows = ["\"Jones; Bo\";20\r\n", "x;\n", "\n", "\"a\n\u{feff}b\";1\n"];
-        let files = [(); 3].map(|()| {
-            random_text(&mut random, &["\u{feff}"], 1) + &declaration + header + &random_text(&mut random, &rows, 2)
-        });
-        let expected: Vec<_> = files.iter().flat_map(|file| commands(file.as_bytes())).collect();
-        let wide: Vec<u8> = format!("\u{feff}{}", files.concat()).encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(commands(files.concat().as_bytes()), expected, "{files:?}");
-        assert_eq!(commands(&wide), expected, "{files:?}");
-    }
-    assert_eq!(read("-- echo", "a\n\u{feff}b\n".as_bytes()), ["1 echo a", "2 echo b"]);
-    assert_eq!(
-        read("--csv --encoding latin-1 -- echo", b"\xe9\n\xef\xbb\xbf\xc3\xa9\n\xe9"),
-        ["1 echo é", "2 echo é", "3 echo é"]
-    );
-}
-
-#[test]
-fn a_joined_file_with_other_columns_ends_the_input() {
-    for (file, why) in [
-        ("id,from,to\nfrom,to\n1,2", "it is a header that differs from the first"),
-        ("from,to\nfrom;to\n1;2", "it is a header that differs from the first"),
-        ("from,to\nto,from\n1,2", "it is a header that differs from the first"),
-        ("from,to\n\u{feff}from,via\n1,2", "it is a header that differs from the first"),
-        ("from,to\n\u{feff}sep=;\n1;2", "it declares another separator"),
-    ] {
-        assert_eq!(read("--csv --header -- echo", file.as_bytes()), [format!("cannot read line 2: {why}")]);
-    }
-}
-
-#[test]
-fn a_row_that_may_be_data_runs_with_a_warning() {
-    for (file, expected) in [
-        ("word\nword", Some(JoinedFileSign::PossibleHeader)),
-        ("0,1\n0,1", Some(JoinedFileSign::PossibleHeader)),
-        ("from,to\nfrom,via", Some(JoinedFileSign::PossibleHeader)),
-        ("x,y\ny,x", None),
-        ("from,to\n\u{feff}1,2", None),
-        ("from,to\n1,2\n\u{feff}1;2", Some(JoinedFileSign::OtherWidth)),
-        ("word\na\u{feff}b", Some(JoinedFileSign::WithinRow)),
-    ] {
-        let mut table = InputTable::open(file.as_bytes(), TableDialect::default()).unwrap();
-        table.read_header().unwrap();
-        let (mut joins, mut found) = (JoinedFileDetector::new(&table.header), None);
-        while let Some(row) = table.next_row().unwrap() {
-            found = joins.find(&row, table.is_at_new_file()).unwrap();
-        }
-        assert_eq!(found, expected, "{file:?}");
-    }
+    assert!(ambiguous < 100, "{ambiguous} of 2000 files are ambiguous");
 }
 
 #[test]
 fn no_text_of_any_file_is_lost_without_an_error() {
     let mut random = StdRng::seed_from_u64(2);
-    for _ in 0..500 {
-        let file = random_text(&mut random, &["a", "a", " ", "\"", "\"", ",", "\n", "\r"], 10);
-        let Ok(rows) = rows(file.as_bytes(), Some(b',')) else { continue };
-        let letters = rows.iter().flat_map(|row| row.cells.concat()).filter(|byte| *byte == b'a');
-        assert_eq!(letters.count(), file.matches('a').count(), "{file:?}");
-        for row in rows.iter().filter(|row| row.line.refusal.is_none()) {
-            let mut spellings = vec![String::new()];
-            for cell in row.cells.iter().map(|cell| String::from_utf8_lossy(cell)) {
-                let both = |text| [format!("{text},{cell}"), format!("{text},\"{}\"", cell.replace('"', "\"\""))];
-                spellings = spellings.into_iter().flat_map(both).collect();
-            }
-            assert!(spellings.iter().any(|text| text.as_bytes()[1..] == row.line.text[..]), "{file:?}");
-        }
+    for _ in 0..3_000 {
+        let file = random_text(&mut random, &["a", "é", " ", "\"", "\"", ",", ";", "\n", "\r"], 10);
+        let syntax = CellSyntax { trims: random.random_bool(0.3), ..CellSyntax::default() };
+        let Ok(rows) = rows(file.as_bytes(), TableDialect { syntax, ..TableDialect::default() }) else { continue };
+        let letters = |text: &str| text.replace(|c: char| !c.is_alphabetic(), "");
+        assert_eq!(letters(&String::from_iter(rows.iter().map(|(_, cells)| cells.concat()))), letters(&file));
+        assert!(rows.iter().all(|(_, cells)| cells.len() == rows[0].1.len()), "{file:?}");
     }
 }
 
 #[test]
-fn a_malformed_row_is_refused_with_its_line_and_the_others_follow() {
-    let file = b"a,b\r\n\r\n\"a\" b,c\r\na, \"b\"\r\n1,2,3\r\n1\r\n1,5\" disk,,\r\n\x1a";
-    let expected = [
-        "3 cell 1 has text outside its quotes",
-        "4 cell 2 has text outside its quotes",
-        "5 it has 3 cells, but the header has 2",
-        "6 it has 1 cell, but the command uses column 2",
-        "7 echo '5\" disk'",
-    ];
-    assert_eq!(read("--csv --header -- echo {b}", file), expected);
+fn a_malformed_row_refuses_the_table_with_its_line() {
+    let misquoted = "a cell has text outside its quotes, or a quote is not closed";
+    for (row, why) in [
+        ("\"a\" b,c", misquoted),
+        ("a, \"b\"", misquoted),
+        ("a,\"b\r\n\"c\",d", misquoted),
+        ("1,2,3", "it has 3 cells, but line 1 has 2"),
+        ("1", "it has 1 cell, but line 1 has 2"),
+        ("\u{feff}a,b", "it begins with a byte order mark"),
+    ] {
+        let found = read("--csv --header -- echo {b}", format!("a,b\r\n\r\n1,2\r\n{row}\r\n3,4").as_bytes());
+        assert_eq!(found, [format!("cannot read line 4: {why}")]);
+    }
+    assert_eq!(read("--csv -- echo {2}", b"1,5\" disk\r\n\x1a"), ["1 echo '5\" disk'"]);
 }
 
 #[test]
-fn blanks_around_cells_are_found_and_removed_on_request() {
-    let file = b" a , b c,\t\" d, \"\" \" \r\n\"x \n y\" , 5\" disk , \n";
-    let expected = [r#"1 ["a","b c"," d, \" "]"#, r#"2 ["x \n y","5\" disk",""]"#];
+fn a_row_that_resembles_the_header_is_data() {
+    let found = read("--csv --header -- a {In} {Out}", b"In,Out\nin,out\nOut,In\nIn,Out");
+    assert_eq!(found, ["2 a in out", "3 a Out In", "4 a In Out"]);
+}
+
+#[test]
+fn the_columns_that_the_command_names_show_the_separator_and_the_header() {
+    let german = b"Name;Gain, dB\nleft;1,5\n";
+    assert_eq!(read("--csv --header -- a {Name} {2}", german), ["2 a left 1,5"]);
+    assert_eq!(read("--csv --header --return {Name} -- a {1}", german), ["2 a left"]);
+    assert_eq!(read("--csv --header -- a {2}", german), ["both `,` and `;` could separate the columns"]);
+    assert_eq!(count_named("{Gain, dB} ${Name} {}".as_ref(), &["Name".into(), "Gain, dB".into(), String::new()]), 1);
+
+    assert_eq!(read("--csv --header -- a {y}", b"Runs\n\nx,y\n1,2"), ["4 a 2"]);
+    assert_eq!(
+        read("--csv --header -- a {2}", b"Runs\nx,y\n1,2"),
+        ["cannot read line 2: it has 2 cells, but line 1 has 1"]
+    );
+    assert!(read("--csv --header -- a {2}", b"Runs,\nx,y\n1,2")[0].contains("the header or a title"));
+    assert_eq!(read("--csv --header -- a {x}", b"x,\n1,"), ["2 a 1"]);
+}
+
+#[test]
+fn blanks_around_cells_are_removed_on_request() {
+    let file = b" a , b c,\t\" d, \"\" \" \r\n \n\"x \n y\" , 5\" disk , \n";
+    let expected = [r#"1 ["a","b c"," d, \" "]"#, r#"3 ["x \n y","5\" disk",""]"#];
     assert_eq!(read("--kind k --colsep , --csv --trim", file), expected);
     assert_eq!(read("--kind k --tsv --no-quotes --trim", b"\" a \t\t b\""), [r#"1 ["\" a","","b\""]"#]);
     assert_eq!(read("--kind k --csv", b"a, b"), [r#"1 ["a"," b"]"#]);
-    for (file, has_padding) in [("a, b", true), ("a,b ", true), ("a b,\" c, d \"", false)] {
-        let mut table = InputTable::open(file.as_bytes(), TableDialect::default()).unwrap();
-        let row = table.next_row().unwrap().unwrap();
-        assert_eq!(table.has_padding(&row), has_padding, "{file}");
-    }
 }
 
 #[test]
@@ -186,14 +167,17 @@ fn a_command_gets_the_number_of_its_line_on_request() {
     assert_eq!(read("--line-numbers -- cp {} {#}.txt", b"a\n\nb"), ["1 cp a 1.txt", "3 cp b 3.txt"]);
     assert_eq!(read("--line-numbers --csv --header -- a {#} {{#}} ${#}", b"x\n7"), ["2 a 2 '{#}' '${#}'"]);
     assert_eq!(read("--line-numbers --csv --header -- a {#}", b"#\n7"), ["2 a 7"]);
-    assert_eq!(read("-- a {#}", b"b"), ["1 a '{#}' b"]);
+    assert_eq!(read("-- a {#}", b"b"), ["the placeholder `{#}` needs a flag"]);
 }
 
 #[test]
-fn an_open_quote_ends_the_input() {
+fn an_open_quote_refuses_the_table() {
     for rest in ["", "\nc\n", "\n\"c\"\nd\n", "\nc".repeat(lines::LINE_MAX).as_str()] {
         let found = read("--csv -- echo", format!("a\n\n\"b{rest}").as_bytes());
-        assert_eq!(found, ["1 echo a", "cannot read line 3: a quote is not closed at the end of its cell"]);
+        assert!(
+            found[0].starts_with("cannot read line 3: ") && found[0].contains("a quote is not closed"),
+            "{found:?}"
+        );
     }
 }
 
@@ -208,7 +192,10 @@ fn stray_quotes_do_not_join_the_rows_of_a_plain_table() {
 
 #[test]
 fn an_ambiguous_separator_is_not_guessed() {
-    assert_eq!(read("--csv -- echo", b"\na;1,5"), ["cannot read line 2: both `,` and `;` could separate its columns"]);
+    assert_eq!(read("--csv -- echo", b"\na;1,5"), ["both `,` and `;` could separate the columns"]);
+    assert_eq!(read("--csv -- echo", b"a;1,5\nb;2"), ["1 echo a 1,5", "2 echo b 2"]);
+    assert_eq!(read("--csv -- echo {1}", b"1\n1,5"), ["cannot read line 2: it has 2 cells, but line 1 has 1"]);
+    assert_eq!(read("--csv -- echo {1}", b"a;b.log\nc.log"), ["cannot read line 2: it has 1 cell, but line 1 has 2"]);
     assert_eq!(read("--csv --colsep ; -- echo", b"a;1,5"), ["1 echo a 1,5"]);
     assert_eq!(read("--csv -- echo", b"\"sep=|\"\na|1,5"), ["2 echo a 1,5"]);
     assert_eq!(read("--tsv -- echo", b"a\t1,5"), ["1 echo a 1,5"]);
@@ -216,25 +203,25 @@ fn an_ambiguous_separator_is_not_guessed() {
 
 #[test]
 fn legacy_encodings_are_converted_on_request() {
-    assert_eq!(read("--csv -- echo", b"caf\xe9"), [r"1 echo $'caf\351'"]);
-    assert!(read("--csv --header -- echo {café}", b"caf\xe9\n1")[0].contains("--encoding"));
+    let error = rows(b"a\r\ncaf\xe9", TableDialect::default()).unwrap_err();
+    assert!(error.message == "cannot read line 2: it is not UTF-8" && error.hint.unwrap().contains("--encoding"));
     for file in [&b"caf\xe9\n\x80"[..], "\u{feff}café\n€".as_bytes()] {
         assert_eq!(read("--csv --header --encoding windows-1252 -- echo {café}", file), ["2 echo '€'"]);
     }
     assert_eq!(read("--csv --encoding utf-16 -- echo", b"\xff\xfea\0"), ["1 echo a"]);
-    assert_eq!(read("--csv --encoding utf-16 -- echo", b"a\0"), ["cannot read line 1: UTF-16 needs a byte order mark"]);
+    assert_eq!(read("--csv --encoding utf-16 -- echo", b"a\0"), ["1 echo a"]);
     // The second byte of this letter is the same as `|`.
-    let found = read("--colsep | --encoding shift_jis -- echo", b"\x83\x7c|a\n\x83");
-    assert_eq!(found, ["1 echo ポ a", "cannot read line 2: it is not Shift_JIS"]);
+    assert_eq!(read("--colsep | --encoding shift_jis -- echo", b"\x83\x7c|a"), ["1 echo ポ a"]);
+    assert_eq!(read("--csv --encoding shift_jis -- echo", b"a\n\x83"), ["cannot read line 2: it is not Shift_JIS"]);
     assert_eq!(read("--csv -- echo", b"PK\x03\x04\x14\0"), ["cannot read line 1: it contains a NUL byte"]);
 }
 
 #[test]
 fn another_kind_gets_the_line_or_the_row_as_json() {
     assert_eq!(read("--kind k", b"a, b\n"), ["1 a, b"]);
-    assert_eq!(read("--kind k --csv", b"007,\n\xe9"), [r#"1 ["007",""]"#, "2 it is not UTF-8"]);
+    assert_eq!(read("--kind k --csv", b"007,"), [r#"1 ["007",""]"#]);
     let objects = |file: &[u8]| read("--kind k --csv --header", file);
-    assert_eq!(objects(b", b\nx,y\nz"), [r#"2 {"1":"x","b":"y"}"#, "3 it has 1 cell, but the header has 2"]);
+    assert_eq!(objects(b", b\nx,y"), [r#"2 {"1":"x","b":"y"}"#]);
     assert_eq!(objects(b"a,a\n1,2"), ["the columns 1 and 2 are both named `a`"]);
     assert!(objects(b"").is_empty());
 }
