@@ -1,128 +1,137 @@
-//! Tells the cluster which tasks' outputs `tenure map` has received. When the cluster is near its quota, it may evict
-//! the records of these *acknowledged* tasks, so a run can have more lines than the quota could hold.
+//! Tells the cluster which outputs have arrived, so that it may evict them when it is short of space.
+//!
+//! A run without `--job` *acknowledges* a task when it has its output. The cluster may then evict the task's record, so
+//! a run can have more lines than the quota could hold. A job keeps its records, but the nodes may delete the output
+//! files that `--results` has saved. The API calls that acknowledgement a *delivery*.
+//!
+//! # Invariants
+//!
+//! * A task is acknowledged only when its files in the results directory are durable.
+//! * A refusal is not an error, because a read-only token does not permit the request. The outputs then stay.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::fs::File;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::client::Cluster;
+use api::diagnostic::Diagnostic;
 use api::tasks::acknowledgements::ACKNOWLEDGE;
-use api::types::AcknowledgeTasks;
-
-use super::saved::{Saved, sync, sync_tasks};
+use api::tasks::jobs;
+use api::types::{AcknowledgeTasks, DeliverJobTasks};
+use futures_util::stream::{self, StreamExt as _};
 
 /// The tasks whose acknowledgements have not been sent yet.
 pub(super) struct Acknowledgements {
     cluster: Cluster,
+    /// The name and the id of the job, if the tasks belong to one.
+    job: Option<(String, u64)>,
     /// The directory of `--results`.
     directory: Option<PathBuf>,
-    unsent: AcknowledgementQueue,
-    /// The tasks of failed requests. A cluster refuses all of them until its upgrade is complete.
-    failed: AcknowledgementQueue,
+    /// The tasks with their saved files, oldest first.
+    unsent: RefCell<VecDeque<(String, Vec<PathBuf>)>>,
 }
 
 impl Acknowledgements {
-    pub(super) fn new(cluster: Cluster, directory: Option<PathBuf>) -> Self {
-        Self { cluster, directory, unsent: AcknowledgementQueue::default(), failed: AcknowledgementQueue::default() }
+    pub(super) fn new(cluster: Cluster, job: Option<(String, u64)>, directory: Option<PathBuf>) -> Self {
+        Self { cluster, job, directory, unsent: RefCell::default() }
     }
 
-    /// Notes that the run no longer needs the record of a task.
-    pub(super) fn add(&self, task: &str) {
-        self.add_saved(task, Vec::new());
-    }
-
-    /// Notes that the record of a task may be evicted once these files are durable.
-    pub(super) fn add_saved(&self, task: &str, files: Vec<PathBuf>) {
-        push(&self.unsent, (!task.is_empty()).then(|| Saved { task: task.to_owned(), files }));
+    /// Notes that the output of a task may be evicted once these files are durable.
+    pub(super) fn add(&self, task: &str, files: Vec<PathBuf>) {
+        if !task.is_empty() && self.unsent.borrow().len() < UNSENT_MAX {
+            self.unsent.borrow_mut().push_back((task.to_owned(), files));
+        }
     }
 
     /// Sends the acknowledgements in batches. Never returns.
     pub(super) async fn keep_sending(&self) {
-        let mut retry_at = Instant::now();
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            self.send(&self.unsent).await;
-            if Instant::now() >= retry_at {
-                self.send(&self.failed).await;
-                retry_at = Instant::now() + RETRY_INTERVAL;
-            }
+            let pause = if self.send().await { INTERVAL } else { RETRY_INTERVAL };
+            tokio::time::sleep(pause).await;
         }
     }
 
-    /// Sends the last acknowledgements, as far as that is possible within a moment.
-    pub(super) async fn finish(&self) {
-        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.send(&self.unsent)).await;
+    /// Sends the last acknowledgements, as far as that is possible within this time.
+    pub(super) async fn finish(&self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, self.send()).await;
     }
 
-    /// Sends the acknowledgements in a queue until a request fails. The tasks of that request then move to the end of
-    /// `failed`.
-    async fn send(&self, queue: &AcknowledgementQueue) {
-        let batches = queue.borrow().len().div_ceil(BATCH_MAX);
+    /// Sends the queued acknowledgements. Returns false after an error that a retry may cure. Cancellation safe.
+    async fn send(&self) -> bool {
+        let batches = self.unsent.borrow().len().div_ceil(BATCH_MAX);
         for _ in 0..batches {
-            let saved = Vec::from_iter(queue.borrow().iter().take(BATCH_MAX).cloned());
-            let (count, mut batch) = (saved.len(), AcknowledgeTasks::default());
-            // Only the tasks whose saved files could be synced to disk are acknowledged.
-            batch.tasks = sync_tasks(saved).await;
-            if let Some(directory) = &self.directory {
-                // A directory that cannot be listed cannot be synced. The failure is ignored, because the cluster would
-                // otherwise fill up with records.
-                sync(vec![directory.clone()]).await;
+            let batch = Vec::from_iter(self.unsent.borrow().iter().take(BATCH_MAX).cloned());
+            let count = batch.len();
+            let synced = stream::iter(batch).map(|(task, files)| async move { sync(files).await.then_some(task) });
+            let tasks: Vec<String> = synced.buffered(SYNCS_MAX).filter_map(std::future::ready).collect().await;
+            if self.request(tasks).await.is_err_and(|error| error.code.is_retryable()) {
+                return false;
             }
-            let response = self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await;
-            queue.borrow_mut().drain(..count);
-            if response.is_err() {
-                return push(&self.failed, batch.tasks.into_iter().map(|task| Saved { task, files: Vec::new() }));
+            self.unsent.borrow_mut().drain(..count);
+        }
+        true
+    }
+
+    async fn request(&self, tasks: Vec<String>) -> Result<(), Diagnostic> {
+        // A directory that cannot be listed cannot be synced. A job then keeps its files. A run without a job ignores
+        // the failure, because the cluster would otherwise fill up with its records.
+        let is_synced = sync(Vec::from_iter(self.directory.clone())).await;
+        match &self.job {
+            Some(_) if !is_synced => Ok(()),
+            Some((name, id)) => {
+                let mut request = DeliverJobTasks::default();
+                (request.id, request.tasks) = (Some(*id), tasks);
+                self.cluster.call(jobs::DELIVER, name, &request).await.map(drop)
+            }
+            None => {
+                let mut request = AcknowledgeTasks::default();
+                request.tasks = tasks;
+                self.cluster.fetch(ACKNOWLEDGE.request((), &request)).await.map(drop)
             }
         }
     }
 }
 
-/// Tasks, oldest first.
-type AcknowledgementQueue = RefCell<VecDeque<Saved>>;
-
-/// Appends tasks to a queue, and drops the tasks that exceed [`QUEUE_MAX`].
-fn push(queue: &AcknowledgementQueue, tasks: impl IntoIterator<Item = Saved>) {
-    let capacity = QUEUE_MAX - queue.borrow().len();
-    queue.borrow_mut().extend(tasks.into_iter().take(capacity));
+/// Makes files or directories durable. Returns false if that fails.
+async fn sync(paths: Vec<PathBuf>) -> bool {
+    if paths.is_empty() {
+        return true;
+    }
+    let all = move || paths.iter().all(|path| File::open(path).and_then(|file| file.sync_all()).is_ok());
+    tokio::task::spawn_blocking(all).await.unwrap_or(false)
 }
 
 /// Interval at which acknowledgements are sent. They are batched because each request is an entry of the log.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// Pause between two tries of the failed acknowledgements.
+/// Pause after a request that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-
-const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 const BATCH_MAX: usize = 500;
 
-/// Maximum number of tasks in a queue. The records of further tasks stay until they expire.
-const QUEUE_MAX: usize = 1_000_000;
+/// Maximum number of tasks whose files are synced at a time. A file system commits them together.
+const SYNCS_MAX: usize = 16;
+
+/// Maximum number of queued tasks. The outputs of further tasks stay until they expire.
+const UNSENT_MAX: usize = 1_000_000;
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::tasks::mock_node::MockNode;
 
     #[tokio::test]
-    async fn only_a_synced_task_is_acknowledged_and_again_after_a_refusal() {
+    async fn only_a_synced_task_is_acknowledged_and_a_refusal_is_final() {
         let node = MockNode::bind();
-        let acknowledgements = Acknowledgements::new(Cluster::new([node.address()]), None);
+        let acknowledgements = Acknowledgements::new(Cluster::new([node.address()]), None, None);
         let refusal = r#"{"type": "about:blank#invalid", "code": "invalid"}"#;
-        let refuse = move || node.receive(r#"["t7"]}"#).answer("400 Bad Request", refusal);
-        let (told, twice) = tokio::sync::oneshot::channel();
-        std::thread::spawn(move || {
-            (0..2).for_each(|_| refuse());
-            told.send(())
-        });
+        let node = std::thread::spawn(move || node.receive(r#"["t7"]}"#).answer("400 Bad Request", refusal));
         let file = tempfile::NamedTempFile::new().unwrap();
-        acknowledgements.add_saved("t6", vec![file.path().join("missing")]);
-        acknowledgements.add_saved("t7", vec![file.path().to_owned()]);
-        tokio::select! {
-            () = acknowledgements.keep_sending() => unreachable!("it never ends"),
-            twice = tokio::time::timeout(Duration::from_secs(60), twice) => twice.unwrap().unwrap(),
-        }
+        acknowledgements.add("t6", vec![file.path().join("missing")]);
+        acknowledgements.add("t7", vec![file.path().to_owned()]);
+        assert!(acknowledgements.send().await && acknowledgements.unsent.borrow().is_empty());
+        node.join().unwrap();
     }
 }

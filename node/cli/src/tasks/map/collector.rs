@@ -26,10 +26,11 @@ use tokio::task::coop::{consume_budget, unconstrained};
 
 use super::counts::LineCounts;
 use super::ended::EndedLine;
+use super::printer::NextStep;
 use super::waiter::ResultWaiter;
 use super::work::SubmittedLine;
 use crate::shell::output::{Format, Output};
-use crate::tasks::outputs::{CopiedPrefix, OutputError};
+use crate::tasks::outputs::CopiedPrefix;
 
 /// The results of a run, from the submission of their tasks until they are printed.
 pub(super) struct Collector<'a> {
@@ -172,7 +173,7 @@ impl Collector<'_> {
         // with the record. With `-o name`, only the id is printed, and its reader will need the record.
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
             // The acknowledgement is sent once the line's files in the results directory, if any, are durable.
-            self.waiter.acknowledgements.add_saved(&ended.task.id, self.waiter.printer.files_of(&ended));
+            self.waiter.acknowledgements.add(&ended.task.id, self.waiter.printer.files_of(&ended));
             // Free the task's input, because the result may wait in the backlog for long.
             ended.task.line.payload = Vec::new();
         }
@@ -183,22 +184,13 @@ impl Collector<'_> {
     async fn print_first(&mut self) -> Result<(), Diagnostic> {
         let waiter = self.waiter;
         let Some(mut ended) = waiter.submitter.backlog.pop() else { return Ok(()) };
-        let printed = waiter.printer.print(&ended, &mut self.copied).await;
-        match printed {
-            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if waiter.may_remake(&ended) => {
-                // Count the line as in flight again, so that later results keep waiting for it.
-                waiter.submitter.backlog.begin(ended.task.line.number);
-                self.waits.push(waiter.remake(ended, why).boxed_local());
-                return Ok(());
-            }
-            // A problem with only this line's output is stored in `ended`, for `report`. Any other error ends the run.
-            printed => ended.note(printed)?,
-        }
-        self.copied = CopiedPrefix::default();
-        // Count the line, and tell the user if it has failed. Then acknowledge it, if printing has needed its record.
-        waiter.printer.report(&ended, self.counts);
-        if waiter.printer.needs_record(&ended) {
-            waiter.acknowledgements.add(&ended.task.id);
+        let may_remake = waiter.may_remake(&ended);
+        if waiter.printer.deliver(&mut ended, &mut self.copied, may_remake, self.counts).await? == NextStep::Remake {
+            // Count the line as in flight again, so that later results keep waiting for it.
+            waiter.submitter.backlog.begin(ended.task.line.number);
+            self.waits.push(waiter.remake(ended).boxed_local());
+        } else if waiter.printer.needs_record(&ended) {
+            waiter.acknowledgements.add(&ended.task.id, Vec::new());
         }
         Ok(())
     }

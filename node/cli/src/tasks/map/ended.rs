@@ -41,6 +41,8 @@ pub(super) struct EndedLine {
     pub(super) lacks_directory: bool,
     /// The reason why the output cannot be delivered whole.
     pub(super) lack: Option<String>,
+    /// True if that reason is that no node has the output.
+    pub(super) is_missing: bool,
     /// Number of times that the line was run again because its output was missing.
     pub(super) remakes: u32,
 }
@@ -88,6 +90,7 @@ impl EndedLine {
     /// Records the outcome of fetching or printing the output. If only this line's output is missing or incomplete, the
     /// reason goes into `lack`. Any other error concerns the whole run, and is returned.
     pub(super) fn note(&mut self, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
+        self.is_missing |= matches!(transfer, Err(OutputError::Missing(_)));
         match transfer {
             Ok(()) => {}
             // A worker that cannot store an output fails the task, and its message gives the reason.

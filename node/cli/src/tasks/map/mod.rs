@@ -45,7 +45,6 @@ mod lines;
 mod printer;
 mod progress;
 mod quota_notes;
-mod saved;
 mod settings;
 mod template;
 mod waiter;
@@ -256,7 +255,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         // Build the half that waits for the results and prints them. `folder` is the directory of `--results`.
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
         let acknowledgements =
-            Acknowledgements::new(background_client.clone().timeout(outage_timeout).patient(), folder);
+            Acknowledgements::new(background_client.clone().timeout(outage_timeout).patient(), None, folder);
         let waiter =
             ResultWaiter { submitter: &submitter, printer: &printer, ends: EndWatcher::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
@@ -297,7 +296,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
                 let is_stdout_open = !matches!(ended, MapEnd::Interrupted(Exit::UNREAD));
                 collector.stop(submit, is_stdout_open).await;
             }
-            waiter.acknowledgements.finish().await;
+            waiter.acknowledgements.finish(ACKNOWLEDGE_TIMEOUT).await;
         };
         tokio::select! {
             biased;
@@ -338,6 +337,9 @@ async fn expiry(timeout: Option<Duration>) {
 
 /// Time without a quorum after which a run gives up, beyond the outage that its tasks survive.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time limit for the last acknowledgements of a run.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit for reading the quota. Without a response, a run assumes the default quota.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(2);

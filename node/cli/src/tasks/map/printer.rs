@@ -7,9 +7,9 @@
 //! An ended line can have two kinds of problem: `failure` says why its task has failed, and `lack` says why its output
 //! cannot be delivered whole. A line that could not be submitted has no task, so its task id is empty.
 //!
-//! A line takes three steps. [`LinePrinter::fetch`] runs for many lines concurrently. [`LinePrinter::print`] and
-//! [`LinePrinter::report`] follow in the order of the lines. If the output turns out to be missing, a caller can begin
-//! again with another task.
+//! A line takes two steps, with or without `--job`. [`LinePrinter::fetch`] runs for many lines concurrently, and
+//! [`LinePrinter::deliver`] follows in the order of the lines. If the output turns out to be missing in either step, the
+//! caller *remakes* it: it runs the line again as another task.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,6 +45,15 @@ pub(super) struct LinePrinter {
     output: Output,
     /// The limit on concurrent fetches of output files.
     fetches: Semaphore,
+}
+
+/// The step that follows a transfer of a line's output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextStep {
+    /// The output has arrived, or the line is reported without it.
+    Continue,
+    /// The output is missing or damaged, and the line has to run again.
+    Remake,
 }
 
 impl LinePrinter {
@@ -110,14 +119,47 @@ impl LinePrinter {
         folder.files_of(ended.task.line.number)
     }
 
-    /// Returns true if [`LinePrinter::print`] still has to read the output from its node. The cluster must keep the
+    /// Returns true if [`LinePrinter::deliver`] still has to read the output from its node. The cluster must keep the
     /// task's record until then, because it removes the output with the record.
     pub(super) fn needs_record(&self, ended: &EndedLine) -> bool {
         self.is_streaming() && ended.output.has_files()
     }
 
-    /// Prints a fetched line. `copied` is the part of its output that an earlier call has printed.
-    pub(super) async fn print(&self, ended: &EndedLine, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
+    /// Prints and counts a fetched line, unless it has to run again. `copied` is the part of its output that an earlier
+    /// call has printed.
+    pub(super) async fn deliver(
+        &self,
+        ended: &mut EndedLine,
+        copied: &mut CopiedPrefix,
+        may_remake: bool,
+        counts: &mut LineCounts,
+    ) -> Result<NextStep, Diagnostic> {
+        let printed = self.print(ended, copied).await;
+        let next_step = self.settle(ended, printed, may_remake)?;
+        if next_step == NextStep::Continue {
+            *copied = CopiedPrefix::default();
+            self.report(ended, counts);
+        }
+        Ok(next_step)
+    }
+
+    /// Decides what follows the fetching or printing of an output. An error concerns the whole run.
+    pub(super) fn settle(
+        &self,
+        ended: &mut EndedLine,
+        transfer: Result<(), OutputError>,
+        may_remake: bool,
+    ) -> Result<NextStep, Diagnostic> {
+        match transfer {
+            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => {
+                self.output.note(format!("line {} runs again: {}", ended.task.line.number, why.message));
+                Ok(NextStep::Remake)
+            }
+            transfer => ended.note(transfer).map(|()| NextStep::Continue),
+        }
+    }
+
+    async fn print(&self, ended: &EndedLine, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
         match self.output.format() {
             Format::Json | Format::Jsonl => self.output.json(JsonLine::new(ended)),
             Format::Name if ended.task.id.is_empty() => {}
@@ -140,7 +182,7 @@ impl LinePrinter {
     }
 
     /// Counts a printed line, and tells the user what went wrong with it.
-    pub(super) fn report(&self, ended: &EndedLine, counts: &mut LineCounts) {
+    fn report(&self, ended: &EndedLine, counts: &mut LineCounts) {
         let SubmittedLine { line, id } = &ended.task;
         let output = &self.output;
         // With JSON and no results directory, the user gets only the part of the output that is in the JSON object.
@@ -170,11 +212,6 @@ impl LinePrinter {
     /// Warns of the files of other runs in the results directory, when a run that began at `first_line` has ended.
     pub(super) fn warn_of_other_files(&self, first_line: u64) {
         self.folder.iter().flat_map(|folder| folder.warnings(first_line)).for_each(|text| self.output.warning(&text));
-    }
-
-    /// Tells the user that a line runs again, because the output of its first task cannot be delivered.
-    pub(super) fn note_remake(&self, ended: &EndedLine, why: &Diagnostic) {
-        self.output.note(format!("line {} runs again: {}", ended.task.line.number, why.message));
     }
 
     /// Returns true if the outputs go to stdout as they are.

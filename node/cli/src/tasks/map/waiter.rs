@@ -24,12 +24,11 @@ use futures_util::stream::{self, StreamExt as _};
 use super::acknowledgements::Acknowledgements;
 use super::ended::EndedLine;
 use super::ends::EndWatcher;
-use super::printer::LinePrinter;
+use super::printer::{LinePrinter, NextStep};
 use super::settings::may_run_twice;
 use super::work::{LineSubmitter, SubmittedLine};
 use crate::tasks::attached::is_given_up;
 use crate::tasks::history;
-use crate::tasks::outputs::OutputError;
 
 /// The waits of a run for the ends of its tasks.
 pub(super) struct ResultWaiter<'a> {
@@ -81,8 +80,8 @@ impl ResultWaiter<'_> {
     }
 
     /// Runs a line again because its output is missing. Waits for it, and fetches the new output.
-    pub(super) async fn remake(&self, ended: EndedLine, why: Diagnostic) -> Result<EndedLine, Diagnostic> {
-        self.fetch(self.run_again(ended, &why).await?).await
+    pub(super) async fn remake(&self, ended: EndedLine) -> Result<EndedLine, Diagnostic> {
+        self.fetch(self.run_again(ended).await?).await
     }
 
     /// Returns true if a line shall run again if its output is missing.
@@ -95,19 +94,16 @@ impl ResultWaiter<'_> {
         loop {
             let fetched = self.printer.fetch(&mut ended).await;
             self.submitter.open.lock().remove(&ended.task.id);
-            match fetched {
-                Err(OutputError::Missing(why) | OutputError::Damaged(why)) if self.may_remake(&ended) => {
-                    ended = self.run_again(ended, &why).await?
-                }
-                // `note` stores an error that concerns only this line, and returns one that ends the run.
-                fetched => return ended.note(fetched).map(|()| ended),
+            let may_remake = self.may_remake(&ended);
+            match self.printer.settle(&mut ended, fetched, may_remake)? {
+                NextStep::Remake => ended = self.run_again(ended).await?,
+                NextStep::Continue => return Ok(ended),
             }
         }
     }
 
     /// Gives a line a new task and waits for its end. The result counts the attempts of both tasks.
-    async fn run_again(&self, mut earlier: EndedLine, why: &Diagnostic) -> Result<EndedLine, Diagnostic> {
-        self.printer.note_remake(&earlier, why);
+    async fn run_again(&self, mut earlier: EndedLine) -> Result<EndedLine, Diagnostic> {
         self.replace(&mut earlier.task).await?;
         let ended = self.result_of(earlier.task).await?;
         Ok(EndedLine { attempts: earlier.attempts + ended.attempts, remakes: earlier.remakes + 1, ..ended })
@@ -151,7 +147,7 @@ impl ResultWaiter<'_> {
     async fn replace(&self, task: &mut SubmittedLine) -> Result<(), Diagnostic> {
         self.submitter.open.lock().remove(&task.id);
         // The old task's record is not needed any more, so the cluster may evict it.
-        self.acknowledgements.add(&task.id);
+        self.acknowledgements.add(&task.id, Vec::new());
         task.id = self.submitter.repeat(task).await?;
         Ok(())
     }

@@ -11,7 +11,7 @@
 //! saved, and its line then counts as *delivered*.
 //!
 //! `run` calls `print_all`, which reads pages of finished tasks. `print_page` fetches their outputs concurrently, and
-//! passes them to `print` in order. If a line has to run again, `print_page` stops there, and `print_all` reads the
+//! delivers them in order. If a line has to run again, `print_page` stops there, and `print_all` reads the
 //! next page from that task on.
 //!
 //! Another client may retry a line that is already printed, which gives the line a new task. The reader cannot take an
@@ -29,19 +29,19 @@ use protocol::TaskId;
 use protocol::access::HIDDEN;
 use sdk::handler::exec::WaitGuard;
 
-use super::handle::JobHandle;
-use super::pending_acknowledgements::PendingAcknowledgements;
+use super::handle::{JobHandle, TIMEOUT};
 use super::saver::Saver;
 use super::{numbering, retry, view};
 use crate::shell::exit::Exit;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::signals::unread;
+use crate::tasks::map::acknowledgements::Acknowledgements;
 use crate::tasks::map::counts::LineCounts;
 use crate::tasks::map::ended::EndedLine;
-use crate::tasks::map::printer::{FETCHES_MAX, LinePrinter};
+use crate::tasks::map::printer::{FETCHES_MAX, LinePrinter, NextStep};
 use crate::tasks::map::progress;
 use crate::tasks::map::work::{OpenTasks, SubmittedLine};
-use crate::tasks::outputs::{CopiedPrefix, OutputError};
+use crate::tasks::outputs::{CommandOutput, CopiedPrefix, OutputError};
 
 /// A reader of the results of a job.
 pub(super) struct Attachment<'a> {
@@ -64,14 +64,6 @@ pub(super) enum IfMissing {
     Report,
     /// The line runs again, unless it was delivered or the job was stopped. This is for tasks that may run twice.
     Remake,
-}
-
-/// The result of trying to print one line.
-enum PrintOutcome {
-    /// The line is counted, and its output or its error is printed.
-    Printed,
-    /// The output is missing or damaged for this reason, and the line has to run again.
-    MustRunAgain(Diagnostic),
 }
 
 /// The first line that is not printed completely.
@@ -110,7 +102,8 @@ impl<'a> Attachment<'a> {
         let task_progress = RefCell::new(None);
         // If this process is itself the command of a task, this guard tells its worker about the wait.
         let mut waiting = WaitGuard::begin();
-        let acknowledgements = PendingAcknowledgements::new(self.handle, self.printer.folder.as_ref());
+        let directory = self.printer.folder.as_ref().map(|folder| folder.path.clone());
+        let acknowledgements = Acknowledgements::new(cluster.clone(), Some((name.clone(), self.handle.id)), directory);
 
         // Print all lines. The other branches run alongside, and only a closed pipe ends the printing early.
         let printing = tokio::select! {
@@ -125,7 +118,7 @@ impl<'a> Attachment<'a> {
         };
         let mut job =
             printing.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
-        acknowledgements.finish().await;
+        acknowledgements.finish(TIMEOUT).await;
         self.printer.warn_of_other_files(self.from);
 
         // Fail if a retry has replaced the task of a printed line.
@@ -176,7 +169,7 @@ impl<'a> Attachment<'a> {
     /// shows that task's progress from `task_progress`.
     async fn print_all(
         &mut self,
-        acknowledgements: &PendingAcknowledgements<'_>,
+        acknowledgements: &Acknowledgements,
         awaited: &OpenTasks,
         task_progress: &RefCell<Option<String>>,
     ) -> Result<Job, Diagnostic> {
@@ -209,11 +202,7 @@ impl<'a> Attachment<'a> {
 
     /// Saves the output of a line before the earlier lines have finished. An error that concerns only this line is
     /// ignored, because it recurs and is handled when the line is printed.
-    async fn save_early(
-        &self,
-        task: types::Task,
-        acknowledgements: &PendingAcknowledgements<'_>,
-    ) -> Result<(), Diagnostic> {
+    async fn save_early(&self, task: types::Task, acknowledgements: &Acknowledgements) -> Result<(), Diagnostic> {
         if numbering::line_of(&task).number < self.from || check_visible(&task).is_err() {
             return Ok(());
         }
@@ -223,11 +212,7 @@ impl<'a> Attachment<'a> {
     }
 
     /// Prints the lines of a page. Returns false if it has stopped at one that runs again.
-    async fn print_page(
-        &mut self,
-        page: &JobTasks,
-        acknowledgements: &PendingAcknowledgements<'_>,
-    ) -> Result<bool, Diagnostic> {
+    async fn print_page(&mut self, page: &JobTasks, acknowledgements: &Acknowledgements) -> Result<bool, Diagnostic> {
         let (handle, printer) = (self.handle, self.printer);
         // A job has a message only if it was stopped.
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
@@ -245,8 +230,10 @@ impl<'a> Attachment<'a> {
             let may_remake = may_remake && ended.may_be_remade();
             if is_unstarted(task) {
                 self.counts.add_unstarted();
-            } else if let PrintOutcome::MustRunAgain(reason) = self.print(&mut ended, fetched, may_remake).await? {
-                printer.note_remake(&ended, &reason);
+            } else if printer.settle(&mut ended, fetched, may_remake)? == NextStep::Remake
+                || printer.deliver(&mut ended, &mut self.next.copied, may_remake, &mut self.counts).await?
+                    == NextStep::Remake
+            {
                 // A lost node usually held many outputs. Retry all missing lines of this page together, so that they
                 // run in parallel.
                 let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
@@ -257,59 +244,31 @@ impl<'a> Attachment<'a> {
                 self.next.remakes += 1;
                 return Ok(false);
             }
+            self.has_missed |= ended.is_missing;
             self.printed_tasks.push(parse::task(&task.id).ok());
             let line = ended.task.line.number.saturating_add(1);
             self.next = NextLine { number: number + 1, line, ..NextLine::default() };
         }
         Ok(true)
     }
-
-    /// Prints and counts a line, unless its output is missing or damaged and `may_remake` is true. `fetched` is the
-    /// result of fetching that output in advance. An error concerns the whole job.
-    async fn print(
-        &mut self,
-        ended: &mut EndedLine,
-        fetched: Result<(), OutputError>,
-        may_remake: bool,
-    ) -> Result<PrintOutcome, Diagnostic> {
-        match fetched {
-            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => {
-                return Ok(PrintOutcome::MustRunAgain(why));
-            }
-            other => self.note_transfer(ended, other)?,
-        }
-
-        // Copying the output can fail in the same ways as fetching it.
-        let copied = self.printer.print(ended, &mut self.next.copied).await;
-        match copied {
-            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => {
-                return Ok(PrintOutcome::MustRunAgain(why));
-            }
-            other => self.note_transfer(ended, other)?,
-        }
-
-        self.printer.report(ended, &mut self.counts);
-        Ok(PrintOutcome::Printed)
-    }
-
-    /// Records the result of fetching or printing an output. An error that concerns only this line is stored in `ended`
-    /// for the line's report. An error that concerns the whole job is returned.
-    fn note_transfer(&mut self, ended: &mut EndedLine, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
-        self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
-        ended.note(transfer)
-    }
 }
 
-/// Fetches the output of a finished task, and queues its acknowledgement if that succeeds.
+/// Fetches the output of a finished task, and queues its acknowledgement if the results directory has saved files that
+/// the nodes store.
 async fn fetch(
     task: &types::Task,
     printer: &LinePrinter,
-    acknowledgements: &PendingAcknowledgements<'_>,
+    acknowledgements: &Acknowledgements,
 ) -> (EndedLine, Result<(), OutputError>) {
     let mut ended = EndedLine::new(SubmittedLine { line: numbering::line_of(task), id: task.id.clone() }, task);
     let fetched = if is_unstarted(task) { Ok(()) } else { printer.fetch(&mut ended).await };
-    if fetched.is_ok() {
-        acknowledgements.add(task).await;
+    if let Some(folder) = printer.folder.as_ref().filter(|_| fetched.is_ok() && !task.is_delivered) {
+        let (line, output) = (ended.task.line.number, CommandOutput::of(task));
+        if output.has_files()
+            && let Some(files) = folder.whole_files(line, task.state == TaskState::Done, &output).await
+        {
+            acknowledgements.add(&task.id, files);
+        }
     }
     (ended, fetched)
 }

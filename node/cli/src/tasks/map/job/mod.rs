@@ -14,7 +14,6 @@ mod attach;
 mod handle;
 mod job_input;
 mod numbering;
-mod pending_acknowledgements;
 mod retry;
 mod saver;
 mod sent_files;
