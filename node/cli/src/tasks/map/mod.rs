@@ -225,6 +225,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     // when no node has responded for some seconds.
     let cluster = base_cluster.clone().timeout(outage_timeout).patient().noting(move |note| output.note(note));
     let printer = LinePrinter::new(&args.results, frame, Some(outage_timeout))?;
+    printer.claim_directory(format!("run {:032x}", rand::random::<u128>()))?;
     let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
     // The background work reads the commands' progress with this client, which does not have the long timeout.
     let background_client = base_cluster.clone();
@@ -308,9 +309,6 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
 
     // End the session, and report how the run has ended.
     submitter.presence.end().await;
-    // Warn if the results directory also has files of other runs.
-    let first_line = 1;
-    printer.warn_of_other_files(first_line);
     match ended {
         MapEnd::Finished(Ok(())) => Ok(counts.finish(&frame.output)),
         MapEnd::Finished(Err(error)) => Err(counts.add_to_error(error)),

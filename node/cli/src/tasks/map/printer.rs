@@ -32,7 +32,8 @@ use crate::tasks::outputs::{CopiedPrefix, OutputError, OutputFetcher, ResultsDir
 #[derive(Debug, clap::Args)]
 pub(super) struct ResultsArgs {
     /// Save the outputs in this directory instead of printing them. The stdout of line N goes to N.out, or to N.failed
-    /// if the line fails, and its stderr goes to N.err. The file .index.jsonl lists the input of each output
+    /// if the line fails, and its stderr goes to N.err. The file .index.jsonl lists the input of each output. The
+    /// directory must not have the results of another job or run
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
 }
@@ -71,6 +72,11 @@ impl LinePrinter {
         })
     }
 
+    /// Takes the results directory, if there is one, for the job or the run with this identity.
+    pub(super) fn claim_directory(&self, owner: String) -> Result<(), Diagnostic> {
+        self.folder.as_ref().map_or(Ok(()), |folder| folder.claim(owner))
+    }
+
     /// Fetches the returned files, and saves the output in the results directory. Without that directory, it loads a
     /// small output into memory.
     pub(super) async fn fetch(&self, ended: &mut EndedLine) -> Result<(), OutputError> {
@@ -78,13 +84,7 @@ impl LinePrinter {
         let (line, is_done) = (ended.task.line.number, ended.failure.is_none());
 
         // Fetch the *returned* files, which the command has produced for the current directory.
-        if let Err(error) = self.outputs.fetch_returned(&ended.output, line).await {
-            if let Some(folder) = &self.folder {
-                // Files that an earlier run has saved for this line must not be reported as another job's.
-                folder.recognize(line, is_done, &ended.output).await;
-            }
-            return Err(error);
-        }
+        self.outputs.fetch_returned(&ended.output, line).await?;
         // They have arrived, so they do not count as files to fetch any more.
         ended.output.forget_returned_files();
 
@@ -207,11 +207,6 @@ impl LinePrinter {
             let line = format!("line {} `{}`: {id}{why}", line.number, shortened(&line.text));
             output.note(format!("{} {line}", output.paint_err(Paint::Bad, output.symbol("✕"))));
         }
-    }
-
-    /// Warns of the files of other runs in the results directory, when a run that began at `first_line` has ended.
-    pub(super) fn warn_of_other_files(&self, first_line: u64) {
-        self.folder.iter().flat_map(|folder| folder.warnings(first_line)).for_each(|text| self.output.warning(&text));
     }
 
     /// Returns true if the outputs go to stdout as they are.

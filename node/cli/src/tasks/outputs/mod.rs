@@ -20,7 +20,6 @@ mod absences;
 mod command_output;
 mod copied;
 mod destination;
-mod earlier_files;
 pub(crate) mod erase;
 mod fetch_report;
 mod known_results;

@@ -5,9 +5,9 @@
 //! length and the hash of a file on a node, which must be fetched. `save` writes each output to a temporary file (a
 //! *draft*), renames it, and adds it to the *index*, which lists the input line for each file (see `results_index`).
 //!
-//! A *run* is one invocation of `tenure`. The directory may still contain the files of earlier runs, which the user
-//! could mistake for new results. So they are listed at the start, and each file that this run writes, removes or
-//! recognizes is taken off that list (`forget`). `warnings` names the files that are left.
+//! The directory has one *owner*: a job, or one invocation of `tenure map` without a job. A hidden file names it. Another
+//! owner can take the directory only if it has no results, because a script that reads `*.out` would mistake them for
+//! new ones.
 //!
 //! A `CommandOutput` is the parsed result of one task. Its `report` has the inline output, and its `files` have the
 //! lengths and hashes of the outputs on nodes. Read `save` first.
@@ -15,10 +15,12 @@
 //! # Invariants
 //!
 //! * A file gets its name only when it is complete. `N.out` is the whole stdout of a command that has succeeded.
-//! * Only another success replaces `N.out`. `N.failed` and `N.err` belong to the latest run of the line.
+//! * All results in the directory belong to its owner.
+//! * Only another success replaces `N.out`. `N.failed` and `N.err` belong to the latest task of the line.
 //! * A file that already has the expected content is neither fetched nor written again.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell};
+use std::fmt;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -31,46 +33,67 @@ use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use tokio::task::coop::consume_budget;
 
-use super::earlier_files::{EarlierFiles, Ending, ResultFileName};
-use super::fetch_report::ListedNames;
 use super::{CommandOutput, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
 
 /// A directory for outputs.
 #[derive(Debug)]
 pub(crate) struct ResultsDirectory {
     pub(crate) path: PathBuf,
-    /// The files that were here before this run. Those that this run does not account for cause warnings.
-    earlier: RefCell<EarlierFiles>,
-    /// The replaced files that have got fewer permissions, because their group or ACL could not be kept.
-    restricted: RefCell<ListedNames>,
-    /// True if this run has added to the index.
+    /// The owner for which this process has claimed the directory.
+    owner: OnceCell<String>,
+    /// True if this process has added to the index.
     has_indexed: Cell<bool>,
+}
+
+/// A name such as `7.out`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ResultFileName {
+    pub(super) line: u64,
+    ending: Ending,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Out,
+    Failed,
+    Err,
 }
 
 impl ResultsDirectory {
     /// Creates the directory if it is missing, and checks that it is writable.
     pub(crate) fn create(path: &Path) -> Result<Self, Diagnostic> {
         match fs::create_dir_all(path).and_then(|()| tempfile::tempfile_in(path)) {
-            // A directory may be writable without being listable.
-            Ok(_) => Ok(Self::new(path, EarlierFiles::list(path).unwrap_or_default())),
+            Ok(_) => Ok(Self::new(path)),
             Err(error) => Err(Diagnostic { code: Code::Usage, ..unwritable(path, &error) }),
         }
     }
 
-    /// Opens an existing directory.
+    /// Opens an existing directory, to read it.
     pub(crate) fn open(path: &Path) -> Result<Self, Diagnostic> {
-        EarlierFiles::list(path).map(|earlier| Self::new(path, earlier)).map_err(|error| {
+        fs::read_dir(path).map(|_| Self::new(path)).map_err(|error| {
             Diagnostic::new(Code::Usage, format!("cannot read the results in `{}`: {error}", path.display()))
         })
     }
 
-    fn new(path: &Path, earlier: EarlierFiles) -> Self {
-        Self {
-            path: path.to_owned(),
-            earlier: RefCell::new(earlier),
-            restricted: RefCell::default(),
-            has_indexed: Cell::new(false),
+    fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), owner: OnceCell::new(), has_indexed: Cell::new(false) }
+    }
+
+    /// Refuses a directory with results, unless they belong to this owner. `None` is a job that does not exist yet.
+    pub(crate) fn check_owner(&self, owner: Option<&str>) -> Result<(), Diagnostic> {
+        let is_own = owner.is_some_and(|owner| self.belongs_to(owner));
+        if is_own || !self.has_results() { Ok(()) } else { Err(self.foreign()) }
+    }
+
+    /// Takes the directory for an owner, unless it has the results of another.
+    pub(crate) fn claim(&self, owner: String) -> Result<(), Diagnostic> {
+        self.check_owner(Some(&owner))?;
+        if !self.belongs_to(&owner) {
+            let write = |mut file: File| file.write_all(owner.as_bytes()).and_then(|()| file.sync_all());
+            File::create(self.path.join(OWNER)).and_then(write).map_err(|error| unwritable(&self.path, &error))?;
         }
+        self.owner.get_or_init(|| owner);
+        Ok(())
     }
 
     /// Returns true if `N.out` is the whole stdout of this command.
@@ -95,6 +118,10 @@ impl ResultsDirectory {
             }
         }
 
+        // Two runs may have started at the same time, and both found the directory empty.
+        if !self.owner.get().is_some_and(|owner| self.belongs_to(owner)) {
+            return Err(OutputError::Other(self.foreign()));
+        }
         // The index gets an entry for the first name, which is the file for stdout.
         let saved = self.replace(line, &names, drafts).and_then(|()| results_index::add(&self.path, names[0], input));
         saved.map_err(|error| OutputError::Other(unwritable(&self.path, &error)))?;
@@ -103,20 +130,9 @@ impl ResultsDirectory {
         command.check_whole()
     }
 
-    /// Takes the files of a line off the list of earlier files, if they already contain this command's output. They are
-    /// valid results, so they need no warning.
-    pub(crate) async fn recognize(&self, line: u64, is_done: bool, command: &CommandOutput) {
-        for name in names_of(line, is_done, command) {
-            if self.is_up_to_date(name, command).await.unwrap_or(false) {
-                self.earlier.borrow_mut().forget(name);
-            }
-        }
-    }
-
     /// Returns the existing files of a line.
     pub(crate) fn files_of(&self, line: u64) -> Vec<PathBuf> {
-        let paths =
-            [Ending::Out, Ending::Failed, Ending::Err].map(|ending| self.path_of(ResultFileName { line, ending }));
+        let paths = ENDINGS.map(|ending| self.path_of(ResultFileName { line, ending }));
         paths.into_iter().filter(|path| path.is_file()).collect()
     }
 
@@ -142,11 +158,23 @@ impl ResultsDirectory {
         }
     }
 
-    /// Returns warnings about the files of other runs, after a run that has saved all its lines from `first_line` on.
-    pub(crate) fn warnings(&self, first_line: u64) -> Vec<String> {
-        let mut warnings = self.earlier.borrow().warnings(&self.path, first_line);
-        warnings.extend(self.restricted.borrow().access_warning());
-        warnings
+    fn belongs_to(&self, owner: &str) -> bool {
+        fs::read(self.path.join(OWNER)).is_ok_and(|found| found == owner.as_bytes())
+    }
+
+    fn has_results(&self) -> bool {
+        match fs::read_dir(&self.path) {
+            Ok(entries) => {
+                entries.flatten().any(|entry| entry.file_name().to_str().is_some_and(ResultFileName::is_valid))
+            }
+            // A directory may be writable without being listable.
+            Err(_) => self.path.join(results_index::NAME).exists(),
+        }
+    }
+
+    fn foreign(&self) -> Diagnostic {
+        Diagnostic::new(Code::Conflict, format!("`{}` belongs to another job or run", self.path.display()))
+            .hint("choose a new directory, or remove the results in this one")
     }
 
     /// Returns true if a file has exactly the command's stdout or stderr, according to its name. The task's result
@@ -182,15 +210,14 @@ impl ResultsDirectory {
         Ok(draft)
     }
 
-    /// Renames the drafts to their final names, stdout last. `current` lists the files that this run has for the line.
-    /// Any other `N.failed` or `N.err` is from an earlier run, and is removed.
+    /// Renames the drafts to their final names, stdout last. `current` lists the files of the line's latest task.
+    /// Any other `N.failed` or `N.err` is from an earlier task, and is removed.
     fn replace(
         &self,
         line: u64,
         current: &[ResultFileName],
         drafts: Vec<(ResultFileName, NamedTempFile)>,
     ) -> io::Result<()> {
-        let mut earlier = self.earlier.borrow_mut();
         let removable = [Ending::Failed, Ending::Err].map(|ending| ResultFileName { line, ending });
         for name in removable.iter().filter(|name| !current.contains(name)) {
             match fs::remove_file(self.path_of(*name)) {
@@ -200,9 +227,7 @@ impl ResultsDirectory {
         }
         for (name, draft) in drafts.into_iter().rev() {
             draft.persist(self.path_of(name))?;
-            earlier.note_written(name);
         }
-        current.iter().chain(&removable).for_each(|name| earlier.forget(*name));
         Ok(())
     }
 
@@ -212,17 +237,37 @@ impl ResultsDirectory {
         let old = fs::symlink_metadata(target).ok().filter(Metadata::is_file);
         let permissions = Permissions::from_mode(if old.is_some() { PRIVATE } else { USUAL });
         let draft = tempfile::Builder::new().prefix(".tenure-").permissions(permissions).tempfile_in(&self.path)?;
-        // `copy_access` returns false if it had to give the draft fewer permissions than the old file has.
-        if let Some(old) = old
-            && !copy_access(target, &old, draft.as_file(), old.permissions().mode() & 0o777)?
-        {
-            self.restricted.borrow_mut().add(target);
+        if let Some(old) = old {
+            // If the group or the ACL cannot be kept, the draft gets fewer permissions.
+            copy_access(target, &old, draft.as_file(), old.permissions().mode() & 0o777)?;
         }
         Ok(draft)
     }
 
     fn path_of(&self, name: ResultFileName) -> PathBuf {
         self.path.join(name.to_string())
+    }
+}
+
+impl ResultFileName {
+    fn is_valid(text: &str) -> bool {
+        let line = text.split_once('.').and_then(|(line, _)| line.parse::<u64>().ok());
+        line.is_some_and(|line| ENDINGS.iter().any(|&ending| Self { line, ending }.to_string() == text))
+    }
+
+    fn stream(self) -> OutputStream {
+        if self.ending == Ending::Err { OutputStream::Stderr } else { OutputStream::Stdout }
+    }
+}
+
+impl fmt::Display for ResultFileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ending = match self.ending {
+            Ending::Out => "out",
+            Ending::Failed => "failed",
+            Ending::Err => "err",
+        };
+        write!(f, "{}.{ending}", self.line)
     }
 }
 
@@ -262,6 +307,11 @@ fn unwritable(path: &Path, error: &io::Error) -> Diagnostic {
         .hint("choose a writable directory with enough free space")
 }
 
+const ENDINGS: [Ending; 3] = [Ending::Out, Ending::Failed, Ending::Err];
+
+/// The file that names the owner. It is hidden, because a script may read the outputs with `cat DIR/*`.
+const OWNER: &str = ".owner";
+
 const READ_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
@@ -273,19 +323,42 @@ mod tests {
     use super::*;
     use crate::shell::output::{Color, Format, Output};
 
-    /// Saves line 7 in a run of its own, and returns the warnings.
-    async fn save(place: &Path, stdout: &str, stderr: &str, is_done: bool) -> Result<String, OutputError> {
+    /// Saves line 7 of a job, as a new process would.
+    async fn save(place: &Path, stdout: &str, stderr: &str, is_done: bool) -> Result<(), OutputError> {
         let folder = ResultsDirectory::create(place).unwrap();
+        folder.claim("job".into()).unwrap();
+        save_in(&folder, stdout, stderr, is_done).await
+    }
+
+    async fn save_in(folder: &ResultsDirectory, stdout: &str, stderr: &str, is_done: bool) -> Result<(), OutputError> {
         let outputs = OutputFetcher::new(Cluster::new([]), &Output::new(Format::Table, Color::Never, true, true), None);
         let result = serde_json::json!({ "stdout": stdout, "stderr": stderr }).to_string();
         folder
             .save(&outputs, (7, stdout.as_bytes()), is_done, &CommandOutput::parse("t1", result.as_bytes()).unwrap())
-            .await?;
-        Ok(folder.warnings(1).concat())
+            .await
     }
 
     #[tokio::test]
-    async fn only_a_whole_success_is_an_out_file_and_it_replaces_an_earlier_run() {
+    async fn a_directory_takes_the_results_of_one_owner() {
+        let place = tempfile::tempdir().unwrap();
+        let claim = |owner: &str| {
+            let folder = ResultsDirectory::create(place.path()).unwrap();
+            folder.claim(owner.into()).map(|()| folder)
+        };
+        for name in ["07.out", "7.out.gz", "a.out"] {
+            fs::write(place.path().join(name), "").unwrap();
+        }
+        let (first, second) = (claim("first").unwrap(), claim("second").unwrap());
+        assert!(save_in(&first, "a", "", true).await.is_err());
+        save_in(&second, "b", "", true).await.unwrap();
+        assert!(claim("first").is_err() && second.check_owner(None).is_err() && claim("second").is_ok());
+
+        fs::remove_file(place.path().join("7.out")).unwrap();
+        assert!(claim("first").is_ok());
+    }
+
+    #[tokio::test]
+    async fn only_a_whole_success_is_an_out_file_and_it_replaces_a_failure() {
         let place = tempfile::tempdir().unwrap();
         let of_old_worker = "[tenure: the first 9 bytes of stdout are missing here, the last 3 follow]\nend";
         for (stdout, stderr, is_done, names) in [
@@ -293,9 +366,8 @@ mod tests {
             (of_old_worker, "", true, &["7.failed"]),
             ("all", "", true, &["7.out"]),
         ] {
-            let warnings = save(place.path(), stdout, stderr, is_done).await.ok();
-            assert_eq!(warnings, (stdout != of_old_worker).then(String::new));
-            assert_eq!(fs::read_dir(place.path()).unwrap().count(), names.len() + 1);
+            assert_eq!(save(place.path(), stdout, stderr, is_done).await.is_ok(), stdout != of_old_worker);
+            assert_eq!(fs::read_dir(place.path()).unwrap().count(), names.len() + 2);
             assert_eq!(fs::read_to_string(place.path().join(names[names.len() - 1])).unwrap(), stdout);
         }
     }
@@ -306,6 +378,7 @@ mod tests {
         let index = place.path().join(results_index::NAME);
         fs::write(&index, "{\"line\":10,\"file\":\"10.out\",\"input\":\"ten\"}\n{\"line\":\n").unwrap();
         fs::write(place.path().join("10.out"), "").unwrap();
+        fs::write(place.path().join(OWNER), "job").unwrap();
         for (input, is_done, expected) in [
             ("a", false, r#""7.failed"="a" "10.out"="ten""#),
             ("b", true, r#""7.out"="b" "10.out"="ten""#),
@@ -326,10 +399,10 @@ mod tests {
         let (place, out) = (place.path(), place.path().join("7.out"));
         save(place, "good", "", true).await.unwrap();
         let inode = fs::metadata(&out).unwrap().ino();
-        assert!(save(place, "half", "why", false).await.unwrap().ends_with("1 file of another job or run: 7.out"));
-        assert_eq!(save(place, "good", "", true).await.unwrap(), "");
-        assert_eq!((fs::metadata(&out).unwrap().ino(), fs::read_dir(place).unwrap().count()), (inode, 2));
-        assert!(save(place, "best", "", true).await.unwrap().starts_with("replaced 1 file"));
+        save(place, "half", "why", false).await.unwrap();
+        save(place, "good", "", true).await.unwrap();
+        assert_eq!((fs::metadata(&out).unwrap().ino(), fs::read_dir(place).unwrap().count()), (inode, 3));
+        save(place, "best", "", true).await.unwrap();
         assert_eq!(fs::read_to_string(&out).unwrap(), "best");
     }
 }

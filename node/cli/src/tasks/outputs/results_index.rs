@@ -15,7 +15,7 @@ use api::types::{Encoding, encoded};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use super::earlier_files::ResultFileName;
+use super::results_directory::ResultFileName;
 
 #[derive(Serialize, Deserialize)]
 struct ResultsIndexLine {

@@ -102,6 +102,7 @@ impl<'a> Attachment<'a> {
         let task_progress = RefCell::new(None);
         // If this process is itself the command of a task, this guard tells its worker about the wait.
         let mut waiting = WaitGuard::begin();
+        self.printer.claim_directory(self.handle.identity())?;
         let directory = self.printer.folder.as_ref().map(|folder| folder.path.clone());
         let acknowledgements = Acknowledgements::new(cluster.clone(), Some((name.clone(), self.handle.id)), directory);
 
@@ -119,7 +120,6 @@ impl<'a> Attachment<'a> {
         let mut job =
             printing.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
         acknowledgements.finish(TIMEOUT).await;
-        self.printer.warn_of_other_files(self.from);
 
         // Fail if a retry has replaced the task of a printed line.
         let retried = self.retried_lines(&mut job).await;

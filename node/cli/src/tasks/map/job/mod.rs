@@ -209,6 +209,13 @@ pub(super) async fn map(
     let if_missing = if may_run_twice(&task) { IfMissing::Remake } else { IfMissing::Report };
     let is_uploaded = Cell::new(false);
     let work = async {
+        // Refuse the directory of another job before this job exists.
+        if let Some(folder) = printer.as_ref().and_then(|printer| printer.folder.as_ref()) {
+            match JobHandle::find(name, frame).await {
+                Err(error) if error.code == Code::NotFound => folder.check_owner(None)?,
+                found => folder.check_owner(Some(&found?.identity()))?,
+            }
+        }
         if input.sends_files() {
             sent_files::warn_of_dependencies(&new_job.after, &frame.cluster()?, &frame.output).await;
         }
