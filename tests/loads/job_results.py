@@ -1,4 +1,4 @@
-"""Compares the files of `map --job --results` with `xargs` after the master was killed, and repeats the job."""
+"""Compares the files of `map --job --results` with `xargs` after the master was killed, and attaches again."""
 
 import hashlib
 import time
@@ -32,7 +32,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
             job.source.write_bytes(b"\0".join(files))
             expected = run(["xargs", "-0", "-n1", *command], job.source, [])
             yield {"job": name, **run_and_kill_master(job, results, len(files), expected)}
-            yield {"job": name, **repeat_without_one_node(job, results)}
+            yield {"job": name, **attach_without_one_node(job, results)}
 
 
 def run_and_kill_master(job: Job, results: Path, lines: int, expected: tuple[int, str]) -> dict[str, object]:
@@ -49,7 +49,7 @@ def run_and_kill_master(job: Job, results: Path, lines: int, expected: tuple[int
     return {"lines": lines, "done_at_kill": done, "equal_bytes": len(saved), "seconds": seconds}
 
 
-def repeat_without_one_node(job: Job, results: Path) -> dict[str, object]:
+def attach_without_one_node(job: Job, results: Path) -> dict[str, object]:
     # A line that runs again gets a new task.
     list_tasks = ("attach", "-o", "name")
     files, tasks = stamps(results), job.call(*list_tasks)
@@ -57,11 +57,10 @@ def repeat_without_one_node(job: Job, results: Path) -> dict[str, object]:
     node.kill()
     node.wait()
     began = time.monotonic()
-    expect_success(job, job.start_client().wait())
+    job.call("attach", f"--results={results}")
     seconds = round(time.monotonic() - began, 1)
     expect("size and hash of the list of tasks", job.call(*list_tasks), tasks)
     expect("number of changed files", len({name for name, _, _ in stamps(results) ^ files}), 0)
-    expect("warnings that the job had ended", job.log.read_text().count("had already ended"), 1)
     return {"unchanged_files": len(files), "seconds": seconds}
 
 

@@ -30,6 +30,9 @@ pub enum JobRefusal {
     /// The job was created to wait for other jobs than these, or for none.
     #[error("the job exists, and was not created to wait for the same jobs")]
     OtherDependencies,
+    /// The job had all its tasks and had finished before this handle began to add them.
+    #[error("the job has already finished")]
+    Finished,
 }
 
 impl JobRefusal {
@@ -56,6 +59,7 @@ impl JobRefusal {
             }
             Self::Gap(_) => "add the tasks in their order, one request after the other",
             Self::Cancelled => "`tenure job retry NAME` opens it again, and `tenure job rm NAME` frees its name",
+            Self::Finished => "read its results, or remove it to run it again",
             Self::Busy => "try again in a few seconds",
         }
     }

@@ -59,12 +59,15 @@ fn the_commands_for_jobs_do_what_they_say() {
 
 fn only_the_same_command_resumes_and_changes_settings(cluster: &mut TestCluster) {
     let runs = cluster.ledger("runs");
-    let script = format!("{}; printf $0", runs.append("$0"));
-    for (flags, is_repeated) in [("--job=same -j1", false), ("--job=same -j2 --keep=1h", true)] {
-        let output = expect(run(cluster, flags, &script, "a b c"), 0, "");
-        assert_eq!((out(&output).as_str(), err(&output).contains("had already ended")), ("abc", is_repeated));
+    let script = format!("{}; {}; printf $0", runs.until_open(), runs.append("$0"));
+    for flags in ["-j1", "-j2 --keep=1h"] {
+        expect(run(cluster, &format!("--job=same --detach {flags}"), &script, "a b c"), 0, "all 3 lines");
     }
-    expect(run(cluster, "--job=same --detach", &script, "a b c"), 0, "had already ended");
+    runs.open();
+    assert_eq!(out(&expect(job(cluster, "attach same"), 0, "")), "abc");
+    for flags in ["--job=same -j9", "--job=same --detach"] {
+        assert_eq!(out(&expect(run(cluster, flags, &script, "a b c"), 6, "has already finished")), "");
+    }
     for (flags, script, lines, why) in [
         ("", script.as_str(), "a x c", "line 2 differs"),
         ("", script.as_str(), "a b", "this input has 2"),
@@ -142,7 +145,10 @@ fn a_job_names_its_lines_as_a_plain_run_does(cluster: &mut TestCluster) {
 
 fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {
     let (lines, whole) = ("2000 1 200000", [2_000, 1, 200_000].map(seq).concat());
-    expect(run(cluster, "--job=large --detach", "seq $0", lines), 0, "all 3 lines");
+    let gate = cluster.ledger("large-gate");
+    let script = format!("[ $0 != 1 ] || {}; seq $0", gate.until_open());
+    gate.open();
+    expect(run(cluster, "--job=large --detach", &script, lines), 0, "all 3 lines");
     expect(job(cluster, "wait large"), 0, "3 of 3 done");
     cluster.until("the copies are counted", || out(&job(cluster, "get large")).contains("2 files: 2 with one copy"));
     lose_outputs(cluster);
@@ -151,7 +157,17 @@ fn missing_outputs_are_named_and_made_again(cluster: &mut TestCluster) {
     expect(job(cluster, "retry large --missing"), 0, "2 tasks will run again");
     assert!(text(&expect(job(cluster, "attach large"), 0, "").stdout) == whole);
     lose_outputs(cluster);
-    assert!(text(&expect(run(cluster, "--job=large", "seq $0", lines), 0, "line 1 runs again").stdout) == whole);
+    // The retry of the second line keeps the job from finishing until `map` has found the first output missing.
+    fs::remove_file(gate.gate()).unwrap();
+    expect(job(cluster, "retry large 2"), 0, "1 task will run again");
+    let input = cluster.ledger("large-input");
+    fs::write(input.path(), lines.replace(' ', "\n")).unwrap();
+    let args = ["map", "--job=large", "--input", input.path().to_str().unwrap(), "--", "sh", "-c", &script];
+    let (mut resumed, printed) = (start(cluster, &args, "large-out"), cluster.ledger("large-out"));
+    cluster.until("the first line has run again", || printed.lines().len() == 2_000);
+    gate.open();
+    assert_eq!(resumed.code(), Some(0));
+    assert!(fs::read_to_string(printed.path()).unwrap() == whole);
 }
 
 fn saved_outputs_are_not_made_again(cluster: &mut TestCluster) {
@@ -161,22 +177,24 @@ fn saved_outputs_are_not_made_again(cluster: &mut TestCluster) {
     let (flags, read) = (format!("--job=saved {results}"), |name: &str| fs::read_to_string(folder.join(name)).unwrap());
     expect(run(cluster, &flags, &script, lines), 0, "");
     lose_outputs(cluster);
-    expect(run(cluster, &format!("{flags} -o jsonl"), &script, lines), 0, r#""stdout":"1\n2\n"#);
+    expect(job(cluster, &format!("attach saved {results} -o jsonl")), 0, r#""stdout":"1\n2\n"#);
     expect(job(cluster, &format!("attach saved {results}")), 0, "");
     expect(job(cluster, &format!("retry saved --missing {results}")), 0, "0 tasks will run again");
     assert_eq!(runs.lines().len(), 3);
 
     fs::write(folder.join("1.out"), seq(1_000).replace('7', "8")).unwrap();
-    expect(run(cluster, &flags, &script, lines), 1, "it was saved earlier");
+    expect(job(cluster, &format!("attach saved {results}")), 1, "it was saved earlier");
     expect(job(cluster, &format!("retry saved --missing {results}")), 0, "1 task will run again");
-    expect(run(cluster, &flags, &script, lines), 0, "");
+    expect(job(cluster, &format!("attach saved {results}")), 0, "");
     assert!(runs.lines().len() == 4 && read("1.out") == seq(1_000) && read("3.err") == seq(3_000));
 
-    for name in ["", "--job=other"] {
-        let output = run(cluster, &format!("{name} --retries=0 {results}"), "false", "a b");
-        expect(output, 1, "of another job or run: 1.out, 2.out, 3.out, 3.err");
-        assert!(read("1.out") == seq(1_000));
+    expect(job(cluster, &format!("attach large {results}")), 6, "belongs to another job or run");
+    expect(job(cluster, "rm saved"), 0, "");
+    for name in ["", "--job=saved"] {
+        expect(run(cluster, &format!("{name} {results}"), &script, lines), 6, "belongs to another job or run");
     }
+    expect(job(cluster, "get saved"), 5, "");
+    assert_eq!(runs.lines().len(), 4);
 }
 
 fn lines_behind_a_slow_one_are_saved_and_delivered(cluster: &mut TestCluster) {

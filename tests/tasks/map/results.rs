@@ -27,6 +27,8 @@ fn large_outputs_arrive_whole_even_if_their_files_are_lost() {
     let saved = map(&mut cluster, &args, &lines, |_, _| {});
     assert_eq!((saved.status.code(), saved.stdout.len()), (Some(1), 0), "{}", err(&saved));
     assert!(["1.failed", "2.out"].map(|name| fs::read_to_string(folder.join(name)).unwrap()) == [1, 200_000].map(seq));
+    let again = map(&mut cluster, &args, &lines, |_, _| {});
+    assert!(again.status.code() == Some(6) && err(&again).contains("another job or run"), "{}", err(&again));
 
     let json = map(&mut cluster, &["-o", "jsonl", "--", "seq"], &lines, |_, _| {});
     assert!(json.status.code() == Some(1) && err(&json).contains("too large for JSON"), "{}", err(&json));

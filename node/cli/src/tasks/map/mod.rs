@@ -110,7 +110,7 @@ use crate::tasks::sending::Uploader;
 )]
 pub struct Args {
     /// Run the lines as a job with this name. The job keeps running if this program exits; repeat the command to resume
-    /// it
+    /// it, until it has finished
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     job: Option<String>,
     /// Exit as soon as the cluster has received all lines of the job
@@ -154,6 +154,8 @@ The --on-failure hook runs once for each failed line. With --job, it runs once f
 
 A running command can report its progress by writing a line such as `42% frame 42` to the file named by \
 TENURE_PROGRESS. The last line of that file is shown for the first unfinished input line.
+
+A table is read and checked whole before any row runs.
 
 With --job, the whole input is read first, and Ctrl-C only detaches from the job; see `tenure help job`. The \
 remaining paragraphs describe a run without --job.

@@ -13,6 +13,7 @@ use protocol::wire::MAX_VALUE;
 use super::{Job, JobOptions};
 use crate::error::Error;
 use crate::handler::exec::ExecPayload;
+use crate::job_refusal::JobRefusal;
 use crate::tasks::submit::{PART, Submit};
 use crate::tasks::summary::SUMMARY_MAX;
 
@@ -78,8 +79,8 @@ impl Job {
     ///
     /// # Errors
     ///
-    /// [`Error::Job`] if the job already has different tasks with these numbers, or a different signature.
-    /// [`Error::Quota`] if the job does not fit; the error names the quota that the job needs.
+    /// [`Error::Job`] if the job already has different tasks with these numbers, or a different signature, or has
+    /// finished. [`Error::Quota`] if the job does not fit; the error names the quota that the job needs.
     pub async fn add<T>(&mut self, tasks: impl IntoIterator<Item = Submit<T>>) -> Result<(), Error> {
         let mut added = self.open().await?;
         let (mut part, mut bytes) = (Vec::new(), 0);
@@ -111,7 +112,11 @@ impl Job {
     /// Opens the job, unless this handle has done so. Returns the number of tasks that the handle has added.
     async fn open(&mut self) -> Result<u64, Error> {
         if self.added.is_none() {
-            self.calls.change(JobAction::Open(Box::new(self.new.clone()))).await?;
+            let job = self.calls.change(JobAction::Open(Box::new(self.new.clone()))).await?;
+            // Its stored results would be mistaken for new ones.
+            if job.is_closed && job.ended.is_some() {
+                return Err(Error::Job(JobRefusal::Finished));
+            }
         }
         Ok(*self.added.get_or_insert(0))
     }

@@ -47,6 +47,21 @@ async fn a_second_run_changes_the_settings_only_if_it_has_the_same_inputs() {
 }
 
 #[tokio::test]
+async fn a_finished_job_cannot_be_added_again() {
+    let rig = Rig::new();
+    let client = unlimited(&rig.fixture);
+    let tasks = || [client.submit_raw("tenure.echo", "x")];
+    let (mut first, mut second) = (client.job("a"), client.job("a"));
+    first.add(tasks()).await.unwrap();
+    first.close().await.unwrap();
+    rig.finish(1, Ok("X"));
+    for _ in 0..2 {
+        assert_eq!(second.add(tasks()).await, Err(Error::Job(JobRefusal::Finished)));
+    }
+    assert_eq!(second.wait().await.unwrap().counts.done, 1);
+}
+
+#[tokio::test]
 async fn a_job_waits_for_others_until_they_end_or_its_wait_is_cleared() {
     let rig = Rig::new();
     let client = unlimited(&rig.fixture);

@@ -95,15 +95,15 @@ impl<'a> JobInput<'a> {
             Err(error) if error.code == Code::Conflict => return Err(self.difference().await.unwrap_or(error)),
             opened => opened?,
         };
+        if job.has_ended && job.is_closed {
+            return Err(already_finished(&job));
+        }
         let (handle, id) = (JobHandle::new(&job, frame)?, Some(job.id));
 
         // A job that existed before also gets the settings of this command.
         if !settings::is_empty(&settings) {
             let change = ConfigureJob { id, set: settings, clear: Vec::new() };
             handle.with_retries(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
-        }
-        if job.has_ended && job.is_closed {
-            frame.output.warning(&already_ended(&job));
         }
 
         // Send the remaining lines. `job.total` is the number of lines that the cluster has.
@@ -221,13 +221,12 @@ impl<'a> JobInput<'a> {
     }
 }
 
-/// Returns the warning for a repeated job, whose stored results could be mistaken for new results.
-fn already_ended(job: &Job) -> String {
+/// Returns the error for a repeated job, whose stored results would be mistaken for new results.
+fn already_finished(job: &Job) -> Diagnostic {
     let (name, when) = (quoted(&job.name), job.ended_at.as_ref().map(|date| format!(" at {date}")).unwrap_or_default());
-    format!(
-        "the job {name} had already ended{when}, and keeps its results; \
-         for a new run, use another name or `tenure job rm {name}`"
-    )
+    Diagnostic::new(Code::Ended, format!("the job {name} has already finished{when}")).hint(format!(
+        "`tenure job attach {name}` prints its outputs; for a new run, use another name or `tenure job rm {name}`"
+    ))
 }
 
 /// Returns the line of an item as a job stores it. A line that is too long is truncated, and ends with `...`.

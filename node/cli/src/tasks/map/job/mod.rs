@@ -8,7 +8,8 @@
 //!
 //! * A signal or `--timeout` ends only this process. The job keeps running.
 //! * A command that waits does so through any outage, once the cluster has responded to it.
-//! * An input, a command or an option that differs from the job's is refused before anything changes.
+//! * An input, a command or an option that differs from the job's is refused before anything changes. So is the
+//!   repetition of a job that has finished.
 
 mod attach;
 mod handle;
