@@ -39,12 +39,15 @@ pub struct Entry {
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload {
-    /// The first entry of every epoch.
+    /// The first entry of an epoch below version 12.
     Noop,
     /// A configuration. It is in force as soon as it is appended.
     Config(ConfState),
     /// Encoded commands of the state machine; opaque to `consensus`.
     Commands(Bytes),
+    /// The first entry of an epoch since version 12, with a random number of its leader. After disks were restored or
+    /// cloned, two leaders can have the same epoch, and only this *nonce* tells their entries apart.
+    Opening(u64),
 }
 
 impl Payload {
@@ -53,8 +56,14 @@ impl Payload {
     pub fn command_bytes(&self) -> usize {
         match self {
             Self::Commands(bytes) => bytes.len(),
-            Self::Noop | Self::Config(_) => 0,
+            Self::Noop | Self::Opening(_) | Self::Config(_) => 0,
         }
+    }
+
+    /// Returns the random number of the leader, if this entry has it.
+    #[must_use]
+    pub fn nonce(&self) -> Option<u64> {
+        if let Self::Opening(nonce) = self { Some(*nonce) } else { None }
     }
 }
 

@@ -28,6 +28,7 @@ pub mod effects;
 pub mod files;
 pub mod founding;
 pub mod gate;
+pub mod history;
 pub mod hosting;
 pub mod image;
 pub mod linearizability;

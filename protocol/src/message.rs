@@ -16,6 +16,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::durable::Payload;
+use crate::history::Span;
+use crate::replica::ClockMessage;
 use crate::state::{Answer, Command};
 use crate::{archive, client, consensus, founding, image, master, wire, worker};
 
@@ -42,6 +44,11 @@ pub enum Body {
     FromOutside(worker::FromOutside),
     /// Replica to replica: reports about the archive, and its files.
     Archive(archive::Message),
+    /// Master to the nodes without the log, since version 12: [`founding::Message::Leads`], with the committed entries
+    /// of the master's epoch.
+    Leads(Span),
+    /// Replica to replica: the dates by their wall clocks.
+    Clock(ClockMessage),
 }
 
 /// The priority class of a message. Each link has one flow-control window per class.
@@ -80,7 +87,7 @@ impl Body {
                 MessageClass::Control
             }
             Self::ToWorker(master::ToWorker::Welcome { .. }) => MessageClass::Control,
-            Self::Founding(_) => MessageClass::Control,
+            Self::Founding(_) | Self::Leads(_) | Self::Clock(_) => MessageClass::Control,
             Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => MessageClass::Bulk,
             Self::Image(_) | Self::Archive(_) => MessageClass::Control,
             Self::Response(client::Response {
@@ -113,7 +120,7 @@ fn is_upkeep(message: &consensus::Message) -> bool {
         Payload::Commands(bytes) => wire::decode::<Vec<Command>>(bytes, UPKEEP_BYTES_MAX).is_ok_and(|commands| {
             commands.iter().all(|command| matches!(command, Command::Date(_) | Command::Renew { .. }))
         }),
-        Payload::Noop | Payload::Config(_) => false,
+        Payload::Noop | Payload::Opening(_) | Payload::Config(_) => false,
     };
     match message {
         consensus::Message::Append(append) => append.entries.iter().all(|entry| is_renewal(&entry.payload)),
@@ -146,6 +153,12 @@ impl From<image::Message> for Body {
 impl From<archive::Message> for Body {
     fn from(message: archive::Message) -> Self {
         Self::Archive(message)
+    }
+}
+
+impl From<ClockMessage> for Body {
+    fn from(message: ClockMessage) -> Self {
+        Self::Clock(message)
     }
 }
 

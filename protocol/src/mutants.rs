@@ -201,4 +201,12 @@ state::deliberate_bugs! {
     EvictsOnlyCopies,
     /// Never looks for the outputs that were lost with a node (O9).
     NeverAudits,
+    /// Opens a link to a peer with another history, such as a clone from a drill (F45).
+    ComparesNoHistories,
+    /// Lets voters elect a leader without a committed entry that a linked peer has named (E13).
+    IgnoresCommitsOfPeers,
+    /// Lets a node without the log forget the committed entries that masters have announced (F46).
+    ForgetsAnnouncedCommits,
+    /// Writes the leader's own date into the log, although the majority of the voters has another one (D57).
+    TrustsOwnClock,
 }

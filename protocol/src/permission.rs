@@ -14,6 +14,7 @@
 use crate::access::{Access, ClientRole, judge};
 use crate::client::Request;
 use crate::message::Body;
+use crate::replica::ClockMessage;
 use crate::types::NodeId;
 use crate::worker::{FromOutside, ToMaster};
 use crate::{archive, consensus, founding, image, master};
@@ -100,7 +101,11 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
             | master::ToWorker::Stop { .. }
             | master::ToWorker::FinishAck { .. } => false,
         },
-        Body::Response(_) => false,
+        Body::Clock(message) => match message {
+            ClockMessage::Date { .. } => true,
+            ClockMessage::Ask { .. } => false,
+        },
+        Body::Response(_) | Body::Leads(_) => false,
     }
 }
 

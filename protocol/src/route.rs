@@ -18,6 +18,8 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
         Body::Image(message) => LocalInput::Replica(replica::Input::Image { from, message }),
         Body::Archive(message) => LocalInput::Replica(replica::Input::Archive { from, message }),
         Body::Founding(message) => LocalInput::Replica(replica::Input::Founding { from, message }),
+        Body::Leads(span) => LocalInput::Replica(replica::Input::Leads { from, span }),
+        Body::Clock(message) => LocalInput::Replica(replica::Input::Clock { from, message }),
         Body::ToWorker(message) => LocalInput::Worker(worker::Input::Message { from, message }),
         Body::ToMaster(message) => LocalInput::Master(master::Input::Message { from, incarnation, message }),
         Body::ToOutside(to, message) => {

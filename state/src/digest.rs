@@ -238,6 +238,8 @@ pub enum Tag {
     LaterTokens,
     /// The work to which an idempotency key belongs.
     WorkHash,
+    /// The beginning of an epoch in the log.
+    Epoch,
 }
 
 /// Returns the hash of the canonical encoding of a value.

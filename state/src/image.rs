@@ -36,7 +36,8 @@
 //! 11. passwords of sessions;
 //! 12. the records of actors;
 //! 13. former voters;
-//! 14. idempotency keys of writes, and their floors.
+//! 14. idempotency keys of writes, and their floors;
+//! 15. the latest epochs.
 //!
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
@@ -140,7 +141,8 @@ impl State {
             .chain(passwords.into_items())
             .chain(actors.into_items())
             .chain(former_voters.into_items())
-            .chain(idempotency_keys.into_items());
+            .chain(idempotency_keys.into_items())
+            .chain(self.epochs.items());
         before_tasks.map(ImageEntry::Item).chain(tasks.into_entries()).chain(after_tasks.map(ImageEntry::Item))
     }
 }
@@ -353,6 +355,8 @@ pub enum Item {
     LaterTokens(SetId, Fence, LaterTokens),
     /// The work to which the idempotency key of a task belongs. The tasks, spent keys and the archive come before.
     WorkHash(TaskId, WorkHash),
+    /// The beginning of one of the latest epochs, since version 12.
+    Epoch(crate::EpochStart),
 }
 
 /// A record that is about to be written to an image.
@@ -569,6 +573,7 @@ impl ImageRestorer {
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
             Item::LaterTokens(id, grant, tokens) => state.rights.shards.restore_later_tokens(id, grant, tokens),
+            Item::Epoch(start) => state.version >= Version::V12 && state.epochs.restore(start),
             Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),
             Item::FormerVoters(voter, replaced) => state.former_voters.restore(&state.roster, voter, replaced),
             Item::IdempotencyKey(scope, key, stored) => state.idempotency_keys.restore(&scope, &key, stored),

@@ -120,6 +120,7 @@ pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,
     RightView,
 };
+pub use roster::epochs::{EPOCHS_MAX, EpochStart};
 pub use roster::zones::majority_zone;
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use stats::StateStats;
@@ -171,6 +172,7 @@ use self::nodes::Nodes;
 pub use self::nodes::defaults::KindDefaults;
 use self::prefix_quotas::PrefixQuotas;
 use self::rights::Rights;
+use self::roster::epochs::Epochs;
 use self::roster::former_voters::FormerVoters;
 use self::tasks::Tasks;
 use self::tasks::archive::Pressure;
@@ -212,6 +214,7 @@ pub struct State {
     counters: Counters,
     roster: Roster,
     former_voters: FormerVoters,
+    epochs: Epochs,
     version: Version,
     quota: Quota,
     prefix_quotas: PrefixQuotas,
@@ -652,6 +655,7 @@ impl State {
             self.calendar.digest(),
             self.actors.digest(),
             self.former_voters.digest(),
+            self.epochs.digest(),
             self.idempotency_keys.digest(),
         ]
         .into_iter()

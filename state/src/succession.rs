@@ -109,6 +109,7 @@ impl State {
         // Start with `voter` as the only voter. `target` is the wanted number of voters.
         self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
         self.former_voters = super::FormerVoters::default();
+        self.epochs = super::Epochs::default();
         self.roster.found(&[voter], self.roster.target);
         // Nodes of the lost cluster cannot be in the new one with their old data.
         self.joins = Joins::default();

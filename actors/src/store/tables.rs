@@ -117,7 +117,7 @@ impl<'a> TableReader<'a> {
         // The rows are read backwards, so the first configuration among them is the newest.
         let log_confs = entries.filter_map(|entry| match entry.payload {
             Payload::Config(conf) => Some((entry.id.index, conf)),
-            Payload::Noop | Payload::Commands(_) => None,
+            Payload::Noop | Payload::Opening(_) | Payload::Commands(_) => None,
         });
         let snapshot = self.row::<Option<SnapshotRow>>(SNAPSHOT).ok().flatten();
         let snapshot = snapshot.map(|snapshot| (snapshot.meta.last.index, snapshot.meta.conf));

@@ -181,6 +181,7 @@ impl Consensus {
     }
 
     fn on_pre_vote(&mut self, from: NodeId, epoch: Epoch, last: LogId, effects: &mut Vec<Effect>) {
+        self.note_log_of(from, last);
         let granted = epoch > self.hard.epoch && self.is_electable(last) && !self.is_sticky();
         let reply_epoch = if granted { epoch } else { self.hard.epoch };
         // A rejection reveals this node's epoch, which may not be durable yet.
@@ -313,7 +314,7 @@ impl Consensus {
         (self.is_lease_off, self.owes_surrender) = (false, false);
         self.reset_peers();
         // The epoch begins with an empty entry, whose commit also commits the entries of earlier epochs.
-        self.noop = self.write(Payload::Noop, effects).index;
+        self.noop = self.write(self.nonce.map_or(Payload::Noop, Payload::Opening), effects).index;
         self.heartbeat_all(effects);
     }
 
@@ -434,7 +435,7 @@ impl Consensus {
     }
 
     /// Returns true if a log that ends with `last` is at least as new as this node's log (E4), and may hold every entry
-    /// of which a leader has told this node that it is committed (E10).
+    /// of which a leader or another peer has told this node that it is committed (E10, E13).
     ///
     /// If no disk loses acknowledged entries, the second condition never refuses a candidate that could win: every log
     /// that a quorum elects holds all committed entries. The condition protects entries that another voter has
@@ -442,12 +443,14 @@ impl Consensus {
     pub(super) fn is_electable(&self, last: LogId) -> bool {
         // `required` is zero unless this node's own log lacks entries that a leader has called committed.
         let has_committed_entries = last.epoch >= self.required.epoch && last.index >= self.required.index;
-        last >= self.log.last() && (has_committed_entries || is_on(Bug::ForgetsCommits))
+        last >= self.log.last()
+            && (has_committed_entries || is_on(Bug::ForgetsCommits))
+            && self.may_hold_witnessed(last)
     }
 
     /// Returns the index up to which this node's log lacks committed entries, if it does.
     pub(crate) fn lacks(&self) -> Option<Index> {
-        (!self.is_electable(self.log.last())).then_some(self.required.index)
+        (!self.is_electable(self.log.last())).then_some(self.required.index.max(self.witnessed.entry.index))
     }
 
     /// Returns true if this node is certainly the only voter. Then no other node can lead, and this node has promised

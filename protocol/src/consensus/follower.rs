@@ -7,8 +7,8 @@
 //!
 //! `on_append` checks the epoch, `hear` accepts the sender as the leader, and `take` matches the entries against the
 //! log, stores them and responds. With each response, the follower *promises* not to help elect another node for a
-//! while, and the leader's lease rests on these promises. If an append contradicts a committed entry, `fail` halts the
-//! node.
+//! while, and the leader's lease rests on these promises. If an append contradicts a committed entry, its sender has
+//! another history, and `refuse` reports it.
 //!
 //! # Invariants
 //!
@@ -34,7 +34,7 @@ impl Consensus {
             let verdict = AppendVerdict::Rejected { at: append.prev.index, hint: self.log.last() };
             return self.answer(from, &append, verdict, None, effects);
         }
-        if !is_well_formed(&append) {
+        if !is_well_formed(&append) || self.is_against_witnessed(&append) {
             return;
         }
         if self.hear(from, append.epoch, effects) {
@@ -66,11 +66,11 @@ impl Consensus {
         }
     }
 
-    /// Follows a leader of this epoch or a higher one, and renews the promise to it. Returns false if this node had to
-    /// halt.
+    /// Follows a leader of this epoch or a higher one, and renews the promise to it. Returns false if this node has
+    /// refused it.
     pub(super) fn hear(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) -> bool {
         if epoch == self.hard.epoch && self.role == Role::Leader {
-            self.fail(format!("{from} also leads epoch {epoch}"), effects);
+            self.refuse(from, format!("it also leads epoch {epoch}"), effects);
             return false;
         }
         self.follow(epoch, Some(from), effects);
@@ -79,6 +79,7 @@ impl Consensus {
         // A leader sends only to members of its configuration. So an earlier message that this node is not a member,
         // which `excluded_at` records, was wrong or is outdated.
         self.excluded_at = Index(0);
+        self.witnessed.behind.clear();
         // `waived` is set while the last leader is believed to be dead. A leader is evidently alive, so the election
         // timeout starts anew.
         (self.waived, self.election_grace) = (false, Duration::ZERO);
@@ -106,7 +107,7 @@ impl Consensus {
         }
 
         // Store the entries. The log is known to match the leader's only up to `end`, so nothing later is committed.
-        if !self.take_entries(&mut append.entries, effects) {
+        if !self.take_entries(from, &mut append.entries, effects) {
             return;
         }
         let confirmed = if is_on(Bug::CommitsUnverified) { self.log.last().index } else { end };
@@ -119,8 +120,8 @@ impl Consensus {
     /// Refuses an append that does not match, and tells the leader where the logs may still be equal (R2).
     fn reject(&mut self, from: NodeId, append: &Append, effects: &mut Vec<Effect>) {
         if append.prev.index <= self.commit.index {
-            return self
-                .fail(format!("the log of {from} conflicts with the committed entry {}", append.prev.index), effects);
+            let why = format!("its log conflicts with the committed entry {}", append.prev.index);
+            return self.refuse(from, why, effects);
         }
         // `agreement` returns the last entry up to which the two logs can still match, judging by their epochs.
         let hint = self.log.agreement(append.prev.index, append.prev.epoch);
@@ -129,16 +130,21 @@ impl Consensus {
     }
 
     /// Skips the entries that match, truncates the log at the first conflict, and appends the rest (R3). Returns false
-    /// if this node had to halt.
-    fn take_entries(&mut self, entries: &mut Vec<Entry>, effects: &mut Vec<Effect>) -> bool {
+    /// if this node has refused the sender.
+    fn take_entries(&mut self, from: NodeId, entries: &mut Vec<Entry>, effects: &mut Vec<Effect>) -> bool {
         let matching = |entry: &&Entry| self.log.epoch_at(entry.id.index) == Some(entry.id.epoch);
         let matching = entries.iter().take_while(matching).count();
+        let held = |entry: &Entry| self.log.from(entry.id.index).first().and_then(|held| held.payload.nonce());
+        if let Some(entry) = entries[..matching].iter().find(|entry| entry.payload.nonce() != held(entry)) {
+            self.refuse(from, format!("another leader has begun epoch {}", entry.id.epoch), effects);
+            return false;
+        }
         let skip = if is_on(Bug::TruncatesAlways) { 0 } else { matching };
         let Some(first) = entries.get(skip) else { return true };
         let first = first.id;
         if first.index <= self.log.last().index {
             if first.index <= self.commit.index {
-                self.fail(format!("the committed entry {} was to be replaced by {first}", first.index), effects);
+                self.refuse(from, format!("its entry {first} would replace a committed one"), effects);
                 return false;
             }
             self.truncate(first.index, effects);
@@ -146,7 +152,7 @@ impl Consensus {
         for entry in entries.drain(skip..) {
             // Checked here too, because an invalid message from a peer must not cause a panic.
             if entry.time < self.log.last_time() {
-                self.fail(format!("entry {} has an earlier time than the entry before it", entry.id), effects);
+                self.refuse(from, format!("its entry {} has an earlier time than the one before", entry.id), effects);
                 return false;
             }
             self.append_entry(entry, effects);

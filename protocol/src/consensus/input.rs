@@ -117,6 +117,13 @@ pub enum Input {
         /// The suspected node.
         node: NodeId,
     },
+    /// A peer whose link has opened knows that this entry is committed (E13).
+    Witnessed {
+        /// The peer.
+        by: NodeId,
+        /// The entry.
+        entry: LogId,
+    },
 }
 
 /// The way in which a linearizable read is confirmed.
@@ -212,6 +219,13 @@ pub enum Effect {
     Resume {
         /// The epoch of the master.
         epoch: Epoch,
+    },
+    /// A message has shown that its sender has another history of the cluster. The caller must close the link (F45).
+    OtherHistory {
+        /// The sender.
+        node: NodeId,
+        /// The contradiction.
+        why: String,
     },
     /// A fatal error: the process must stop.
     Fatal(String),

@@ -416,7 +416,7 @@ fn is_epoch_or_config(entry: &Entry) -> bool {
 fn size(entry: &Entry) -> usize {
     let body = match &entry.payload {
         Payload::Commands(bytes) => bytes.len(),
-        Payload::Noop => 0,
+        Payload::Noop | Payload::Opening(_) => 0,
         Payload::Config(conf) => 8 * quorum::members(conf).len(),
     };
     body + ENTRY_OVERHEAD

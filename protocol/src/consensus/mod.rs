@@ -39,6 +39,7 @@
 //! * `follower_reads`: linearizable reads on followers.
 //! * `change`: changes of voters and learners.
 //! * `transfer`: leadership transfer.
+//! * `witness`: committed entries that peers have seen, for disks that have gone back in time.
 //! * `health`: detection of a slow leader.
 //! * `disk`: numbering of the batches that must become durable.
 //! * `log`, `progress` and `quorum`: plain data structures without effects.
@@ -64,6 +65,7 @@ mod snapshot;
 #[cfg(feature = "mutants")]
 mod timeless;
 mod transfer;
+mod witness;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -88,6 +90,7 @@ use mutants::{Bug, is_on, is_on_for_votes};
 use progress::FollowerProgress;
 use snapshot::Installing;
 use transfer::LeadershipTransfer;
+use witness::Witnessed;
 
 /// The settings of a consensus core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -166,6 +169,10 @@ pub struct Consensus {
     /// node lacks entries that a leader has called committed. A candidate's last entry must then also reach this epoch
     /// and this index (E10). Both are zero otherwise.
     required: LogId,
+    /// The newest committed entry that a peer has named when its link opened (E13).
+    witnessed: Witnessed,
+    /// The random number with which this node begins its epochs. `None` below version 12.
+    nonce: Option<u64>,
 
     /// Linearizable reads for which this node asks the leader.
     follower_reads: FollowerReads,
@@ -262,6 +269,8 @@ impl Consensus {
             excluded_at: Index(0),
             votes: Vec::new(),
             required: LogId::default(),
+            witnessed: Witnessed::default(),
+            nonce: None,
             follower_reads: FollowerReads::default(),
             is_eager: false,
             elected_at: Nanos(0),
@@ -351,6 +360,7 @@ impl Consensus {
             Input::StorageFailed { why } => self.fail(why, effects),
             Input::Evidence { node, .. } => self.on_evidence(node),
             Input::Unreachable { node } => self.on_unreachable(node),
+            Input::Witnessed { by, entry } => self.on_witnessed(by, entry, effects),
             Input::Suspected { node } => self.on_suspected(node, effects),
         }
         self.finish(effects);
@@ -360,6 +370,11 @@ impl Consensus {
     /// of with the next append (R9). The leader learns this from the node's next reply.
     pub fn want_commits(&mut self, is_eager: bool) {
         self.is_eager = is_eager;
+    }
+
+    /// Sets the random number for the first entry of each further epoch that this node leads.
+    pub fn use_nonce(&mut self, nonce: u64) {
+        self.nonce = Some(nonce);
     }
 
     /// Pauses the applying of entries, because the caller needs more time for the entry `from`.

@@ -121,7 +121,7 @@ impl Consensus {
             let message = Message::AppendReply(AppendReply { epoch, verdict, sent, promise, is_eager });
             return effects.push(Effect::Send { to: from, message, after: self.hard_pending() });
         }
-        if meta.last.epoch > epoch || !is_sound(&meta) {
+        if meta.last.epoch > epoch || !is_sound(&meta) || self.excludes_witnessed(meta.last) {
             return;
         }
         // `hear` accepts the sender as the leader of this epoch, if it can.
@@ -138,8 +138,8 @@ impl Consensus {
         }
         // This node has already committed all that the snapshot covers, so it needs no image.
         if self.log.epoch_at(meta.last.index).is_some_and(|held| held != meta.last.epoch) {
-            return self
-                .fail(format!("the snapshot of {from} at {} conflicts with the committed log", meta.last), effects);
+            let why = format!("its snapshot at {} conflicts with the committed log", meta.last);
+            return self.refuse(from, why, effects);
         }
         let known = self.commit.index.min(self.log.durable());
         self.answer_snapshot(from, known, sent, effects);

@@ -12,8 +12,9 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::AppliedEntry;
+use super::{AppliedEntry, ClockMessage, WrongClock};
 use crate::client::{Request, Response};
+use crate::history::{History, Span};
 use crate::master::WorkerRenewal;
 use crate::state::Command;
 use crate::types::{Epoch, Incarnation, NodeId};
@@ -53,6 +54,20 @@ pub enum Input {
         from: NodeId,
         /// The message.
         message: archive::Message,
+    },
+    /// The master's announcement to a node without the log.
+    Leads {
+        /// The authenticated sender.
+        from: NodeId,
+        /// The committed entries of its epoch.
+        span: Span,
+    },
+    /// A message from another replica about wall clocks.
+    Clock {
+        /// The authenticated sender.
+        from: NodeId,
+        /// The message.
+        message: ClockMessage,
     },
     /// The store has finished work on an image.
     ImageDone(image::ImageWorkDone),
@@ -161,6 +176,13 @@ pub enum Input {
         /// The newest cluster version that its build may speak.
         speaks: Version,
     },
+    /// The link that comes up next is to a node with this history.
+    PeerHistory {
+        /// The peer.
+        node: NodeId,
+        /// The history that it has sent when the link opened.
+        history: History,
+    },
     /// A link to this peer came up.
     LinkUp {
         /// The peer.
@@ -247,9 +269,15 @@ pub struct Status {
     pub is_seated: bool,
     /// True if this process has once held everything that the leader had committed.
     pub has_caught_up: bool,
-    /// The index of a committed entry that a leader has named, but that this node's log lacks. Until it has this entry,
-    /// the node votes for no candidate whose log ends before it (E10).
+    /// The index of a committed entry that a peer has named, but that this node's log lacks. Until it has this entry,
+    /// the node votes for no candidate whose log ends before it (E10, E13).
     pub lacks: Option<u64>,
+    /// A peer that has seen a committed entry which a majority of the voters lacks. Their disks have gone back in time,
+    /// and only a voter that still has the entry can become the master (F46).
+    pub gone_back: Option<NodeId>,
+    /// The nodes whose wall clocks differ from the majority of the voters, at most 16. A node without the log knows of
+    /// none (D57).
+    pub wrong_clocks: Vec<WrongClock>,
     /// The version of the cluster, as far as this node has applied the log.
     pub version: Version,
 }

@@ -5,7 +5,7 @@
 //! to the clients that wait for them, and passes the resulting changes on.
 //!
 //! A *heavy* entry takes so long that another thread applies it. An *early grant* assigns a task in the entry that
-//! records it. A *date* is the leader's wall-clock time, with which each entry begins. A *context* is a number that
+//! records it. A *date* is the wall-clock time, with which each entry begins. A *context* is a number that
 //! ties a response of consensus to its request. `mastering` is the epoch in which this node's master works.
 //!
 //! A client's request waits in `batch`, then in `proposed` under the context of its proposal, and then in `placed`
@@ -155,7 +155,7 @@ impl Replica {
             // `note_endings` passes them on.
             self.expect_endings();
             match &entry.payload {
-                Payload::Noop => {
+                Payload::Noop | Payload::Opening(_) => {
                     self.state.begin_epoch(entry.time, &mut changes);
                     self.note_master(&entry);
                 }
@@ -190,6 +190,7 @@ impl Replica {
 
     /// Passes the changes of an applied entry on to the tree, the waiting queries and the master.
     pub(super) fn publish_changes(&mut self, entry: &Entry, changes: &mut Vec<ClusterChange>, effects: &mut Effects) {
+        self.state.note_entry(entry.id, entry.payload.nonce());
         self.local_snapshots.note_applied(entry.payload.command_bytes());
         self.erasure_cut.note_applied(self.now, entry.id.index, self.state.erased_ranges());
         if self.mastering.is_some() {

@@ -67,6 +67,7 @@ pub use numbering::is_clock_unfit;
 pub use recovery::{RecoveredIdentity, Remembered, Unrecoverable};
 pub use restoration::SavedState;
 pub use task_times::{Durations, Stats, TaskTimes};
+pub use voters::clocks::{ClockMessage, WrongClock};
 pub use voters::reconcile::REPLACE_AFTER;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +106,8 @@ use snapshots::local_snapshots::LocalSnapshots;
 use snapshots::snapshot_sender::SnapshotSender;
 use upgrade::Raising;
 use voters::catch_up::CatchUp;
+use voters::clocks::Clocks;
+use voters::histories::Histories;
 use voters::known_nodes::{GossipMember, KnownNodes};
 use voters::reconcile::AnnouncedMaster;
 use voters::roll_call::RollCall;
@@ -293,7 +296,11 @@ pub struct Replica {
     upgrade_voters: BTreeSet<NodeId>,
     /// The linked nodes with an older build, and the newest version that each of them may speak.
     older_peers: BTreeMap<NodeId, Version>,
-    /// The present date, and the progress of the work for schedules that depends on it.
+    /// The committed entries that peers have named, and the peers with another history.
+    histories: Histories,
+    /// The wall clocks of this node and its peers.
+    clocks: Clocks,
+    /// The progress of the work for schedules.
     wall_clock: WallClock,
     /// The reason why the node's own snapshot cannot be read, until it is published.
     unreadable: Option<String>,
@@ -391,6 +398,8 @@ impl Replica {
             raising: Raising::default(),
             upgrade_voters: BTreeSet::new(),
             older_peers: BTreeMap::new(),
+            histories: Histories::new(config.seed),
+            clocks: Clocks::default(),
             wall_clock: WallClock::default(),
             unreadable,
             scratch: Vec::new(),
@@ -443,6 +452,8 @@ impl Replica {
                     founding.tick(now, leads, out);
                 });
             }
+            Input::Leads { from, span } => self.on_leads(now, from, span, effects),
+            Input::Clock { from, message } => self.on_clock(now, from, message, effects),
             Input::Image { from, message } => self.on_image(now, from, message, effects),
             Input::Archive { from, message } => self.on_archive(from, message),
             // The store has finished some work on an image.
@@ -490,9 +501,11 @@ impl Replica {
             Input::OlderPeer { node, speaks } => {
                 self.older_peers.insert(node, speaks);
             }
+            Input::PeerHistory { node, history } => self.on_peer_history(now, node, &history, effects),
             Input::LinkUp { node, incarnation } => {
                 self.known_nodes.link_up(node, incarnation);
                 self.announce_master(Some(node), effects);
+                self.ask_for_date(now, node, effects);
                 self.founding.link_up(now, node);
                 self.local_snapshots.link_up(now, node, effects);
             }
@@ -519,6 +532,7 @@ impl Replica {
 
         // Collect the commands that the replica adds itself, and propose the batch if it is ready.
         self.rise_to_floor(effects);
+        self.compare_clocks(now, effects);
         self.propose_ticks(now);
         self.advance_archiving(now, effects);
         self.propose_batch(now, effects);
@@ -567,7 +581,7 @@ impl Replica {
     pub fn status(&self, now: Nanos) -> Status {
         let conf = self.consensus.conf().filter(|_| self.part() != Part::Outside);
         Status {
-            cluster: self.founding.genesis().map_or(ClusterId::NONE, |genesis| genesis.cluster),
+            cluster: self.cluster(),
             role: self.consensus.role(),
             epoch: self.leader_epoch(),
             leader: self.leader(),
@@ -591,6 +605,8 @@ impl Replica {
             is_seated: self.is_seated(),
             has_caught_up: self.catch_up == CatchUp::Done,
             lacks: self.consensus.lacks().map(|index| index.0),
+            gone_back: self.consensus.gone_back(),
+            wrong_clocks: self.wrong_clocks(),
             version: self.state.version(),
         }
     }
@@ -770,6 +786,7 @@ impl Replica {
                     effects.note(format!("leadership was not transferred: this node still leads epoch {epoch}"));
                     self.resume(effects);
                 }
+                consensus::Effect::OtherHistory { node, why } => self.refuse_history(node, &why),
                 consensus::Effect::Fatal(why) => effects.publish.push(Event::Fatal(why)),
             }
         }

@@ -101,7 +101,7 @@ impl Remembered {
             // The state lists its changes for the master and for watches. Neither runs here, so the list is discarded.
             let changes = &mut Vec::new();
             match &entry.payload {
-                Payload::Noop => state.begin_epoch(entry.time, changes),
+                Payload::Noop | Payload::Opening(_) => state.begin_epoch(entry.time, changes),
                 Payload::Config(newer) => {
                     state.configure(entry.time, newer, changes);
                     conf.clone_from(newer);
@@ -114,6 +114,7 @@ impl Remembered {
                     }
                 }
             }
+            state.note_entry(entry.id, entry.payload.nonce());
         }
 
         // During a change of voters, `outgoing` has the old voters, which still count.

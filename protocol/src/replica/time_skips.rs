@@ -25,6 +25,7 @@ impl Replica {
         let is_skipped = self.is_master_at_rest();
         if is_skipped {
             self.consensus.skip_time(duration);
+            self.clocks.reset(self.now);
             self.prolong_sessions(self.state.session_ids());
         }
         is_skipped

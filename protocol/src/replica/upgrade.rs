@@ -107,12 +107,15 @@ impl Replica {
         }
     }
 
-    /// Tells the store, which writes this node's data directory, when the version has risen.
+    /// Tells consensus and the store, which writes this node's data directory, when the version has risen.
     pub(super) fn store_version(&mut self, effects: &mut Effects) {
         let version = self.state.version();
         if version > self.stored_version && !self.is_broken {
             self.stored_version = version;
             effects.images.push(ImageWork::Version(version));
+            if version >= Version::V12 {
+                self.consensus.use_nonce(self.histories.nonce);
+            }
         }
     }
 

@@ -1,11 +1,11 @@
 //! The leader's work with its wall clock: it puts the time into each entry, and lists the ticks that are due.
 //!
 //! The replicated state cannot read a clock, so the leader begins each entry with the present *date*. A date is any
-//! wall-clock time, to the millisecond. The *dates of a schedule* are the wall-clock times of its ticks. When a
-//! schedule is due, for example at midnight, the leader proposes a list of the due times, and applying that list
-//! submits the tasks.
+//! wall-clock time, to the millisecond, and the present one is the median of the voters' clocks (`voters::clocks`). The
+//! *dates of a schedule* are the wall-clock times of its ticks. When a schedule is due, for example at midnight, the
+//! leader proposes a list of the due times, and applying that list submits the tasks.
 //!
-//! Suppose that a leader's clock was a year ahead. The next date of a daily schedule then lies a year in the future,
+//! Suppose that most clocks were a year ahead. The next date of a daily schedule then lies a year in the future,
 //! and the schedule would not run after the clock is corrected. So the leader also *reviews* the schedules once per
 //! second, a limited number at a time, and proposes to move such dates back.
 //!
@@ -26,11 +26,9 @@ use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Command, NextDate, TokenHash};
 use crate::types::{Epoch, Nanos, UnixTime};
 
-/// The wall clock of a node, and the progress of its work for schedules.
+/// The progress of a node's work for schedules.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct WallClock {
-    /// The date of the present step, if the caller has told it.
-    date: Option<UnixTime>,
     cron: CronFunction,
     /// The epoch of the last applied entry with a date.
     last_dated_epoch: Epoch,
@@ -58,7 +56,6 @@ impl WallClock {
 impl Default for WallClock {
     fn default() -> Self {
         Self {
-            date: None,
             cron: CronFunction(|_, _, _| None),
             last_dated_epoch: Epoch(0),
             busy_until: Nanos(0),
@@ -77,14 +74,9 @@ impl Replica {
         self
     }
 
-    /// Sets the date by the wall clock of this node. Call it before each step.
-    pub fn set_date(&mut self, date: UnixTime) {
-        self.wall_clock.date = Some(date);
-    }
-
     /// Returns the date for the next entry, unless that entry is the rise to the floor.
     pub(super) fn entry_date(&self) -> Option<UnixTime> {
-        self.wall_clock.date.filter(|_| !self.is_below_floor())
+        self.clocks.date(self.now).filter(|_| !self.is_below_floor())
     }
 
     /// Returns the command with which the next entry begins.
@@ -95,7 +87,7 @@ impl Replica {
     /// Proposes the dates of schedules that are due, if this node is the master.
     pub(super) fn propose_ticks(&mut self, now: Nanos) {
         self.wall_clock.wake_at = Nanos::NEVER;
-        let Some(date) = self.entry_date().filter(|_| self.mastering.is_some()) else { return };
+        let Some(date) = self.mastering.and_then(|_| self.entry_date()) else { return };
         let (CronFunction(cron), clock) = (self.wall_clock.cron, &mut self.wall_clock);
 
         // Unless a list is in flight, propose one with the due dates and the corrections of a review.
@@ -147,11 +139,11 @@ impl Replica {
     /// Answers a query for the tokens of HTTP clients. It is in this file because tokens expire at a date.
     ///
     /// Until the present leader has logged a date, the state's date may be from before an outage, so an expired token
-    /// would still seem valid. In that case, a token also counts as expired if this node's clock says so.
+    /// would still seem valid. In that case, a token also counts as expired if the voters' clocks say so.
     pub(super) fn tokens(&self, with: Option<&TokenHash>) -> Answer {
         let is_current = self.wall_clock.last_dated_epoch == self.consensus.epoch() && self.is_master_fresh(self.now);
         // The state uses the later of its own date and this one, so the default of zero has no effect.
-        self.state.tokens_at(with, self.wall_clock.date.filter(|_| !is_current).unwrap_or_default())
+        self.state.tokens_at(with, self.clocks.date(self.now).filter(|_| !is_current).unwrap_or_default())
     }
 }
 

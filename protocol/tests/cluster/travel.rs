@@ -299,7 +299,13 @@ pub fn is_ordered(body: &Body) -> bool {
 /// Returns the state machine that sends this kind of message.
 fn source(body: &Body) -> Part {
     match body {
-        Body::Consensus(_) | Body::Founding(_) | Body::Image(_) | Body::Archive(_) | Body::Response(_) => Part::Replica,
+        Body::Consensus(_)
+        | Body::Founding(_)
+        | Body::Image(_)
+        | Body::Archive(_)
+        | Body::Response(_)
+        | Body::Leads(_)
+        | Body::Clock(_) => Part::Replica,
         Body::ToWorker(_) | Body::ToOutside(..) => Part::Master,
         Body::ToMaster(_) | Body::FromOutside(_) => Part::Worker,
         Body::Request(_) => Part::Client,

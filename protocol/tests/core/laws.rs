@@ -158,6 +158,7 @@ impl Laws {
                 let holds = holds(&world.nodes[to].disk, last);
                 law(holds, world, "An heir holds the whole log", || format!("n{} without {last}", to + 1));
             }
+            Seen::Refuses(_, why) => law(false, world, "There is one history", || format!("n{}: {why}", at + 1)),
             Seen::Fatal(why) => law(false, world, "No core breaks", || format!("n{}: {why}", at + 1)),
             Seen::Installed(last) => {
                 let place = last.index.0 as usize - 2;

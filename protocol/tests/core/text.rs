@@ -172,6 +172,7 @@ pub fn seen(seen: &Seen, names: &BTreeMap<u64, String>) -> String {
         Seen::Urged(to, last) => format!("tells n{} to campaign, at {last}", to + 1),
         Seen::Retired => "gives up its log".into(),
         Seen::Saves(last) => format!("begins to write a snapshot of {last}"),
+        Seen::Refuses(node, why) => format!("refuses n{}: {why}", node.0),
         Seen::Fatal(why) => format!("stops: {why}"),
         Seen::Sent { to, message, waits } => {
             let waits = if *waits { ", when the disk has it" } else { "" };

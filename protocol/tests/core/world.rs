@@ -132,6 +132,8 @@ pub enum Seen {
     Saves(LogId),
     /// See [`Effect::Fatal`].
     Fatal(String),
+    /// See [`Effect::OtherHistory`].
+    Refuses(NodeId, String),
     /// Only while tapped: a message, and whether it waits for the disk.
     Sent {
         /// The receiver.
@@ -524,6 +526,7 @@ impl World {
                     self.queue.add(due, Happening::Surrendered { node: at, run, epoch });
                 }
                 Effect::Resume { epoch } => self.seen.push((at, Seen::Resume(epoch))),
+                Effect::OtherHistory { node, why } => self.seen.push((at, Seen::Refuses(node, why))),
                 Effect::Fatal(why) => {
                     self.nodes[at].fatal = Some(why.clone());
                     self.seen.push((at, Seen::Fatal(why)));

@@ -17,6 +17,7 @@
 //! * The target is at least the number of desired voters. So no promoted node displaces another voter, and a lost voter
 //!   can be replaced while promotions are pending.
 
+pub(super) mod epochs;
 pub(super) mod former_voters;
 pub(super) mod reserve;
 pub(super) mod zones;

@@ -2,7 +2,9 @@
 
 pub(super) mod catch_up;
 mod claims;
+pub(super) mod clocks;
 mod crowd;
+pub(super) mod histories;
 pub(super) mod known_nodes;
 pub(super) mod policy;
 mod probation;

@@ -28,6 +28,7 @@ use super::policy::NextChange;
 use crate::consensus::{self, TargetConfig};
 use crate::effects::{Effects, Event, Part, Role};
 use crate::founding;
+use crate::message::Body;
 use crate::replica::Replica;
 use crate::types::{Epoch, Nanos, NodeId};
 
@@ -91,9 +92,11 @@ impl Replica {
         // The recipients are either the node `only`, or all linked nodes.
         let all = only.is_none().then(|| self.known_nodes.links().copied());
         for node in only.into_iter().chain(all.into_iter().flatten()).filter(|node| !holds_log(node)) {
-            let is_removed = self.state.roster().removed.contains(&node);
-            let message = if is_removed { founding::Message::Removed } else { founding::Message::Leads { epoch } };
-            effects.send(node, message);
+            match self.span_for(node) {
+                _ if self.state.roster().removed.contains(&node) => effects.send(node, founding::Message::Removed),
+                Some(span) => effects.send(node, Body::Leads(span)),
+                None => effects.send(node, founding::Message::Leads { epoch }),
+            }
             // The node may still believe that it is a learner, because no leader sends it the entry that took it out of
             // the configuration. A *dismissal* is the message of consensus that corrects this belief.
             if let Some(dismissal) = self.consensus.dismissal(node) {

@@ -359,6 +359,7 @@ pub fn fingerprint(entry: &Entry) -> u64 {
             rest.iter().fold(all, |sum, byte| mix(sum, u64::from(*byte)))
         }
         Payload::Noop => 1,
+        Payload::Opening(nonce) => *nonce,
         Payload::Config(ConfState { voters, outgoing, learners, learners_next }) => {
             let lists = [voters, outgoing, learners, learners_next];
             let add =

@@ -191,7 +191,7 @@ impl Oracle {
         self.expired.clear();
         let mut changes = Vec::new();
         match &entry.payload {
-            Payload::Noop => self.state.begin_epoch(entry.time, &mut changes),
+            Payload::Noop | Payload::Opening(_) => self.state.begin_epoch(entry.time, &mut changes),
             Payload::Config(conf) => {
                 self.state.configure(entry.time, conf, &mut changes);
                 self.conf = Some(conf.clone());
@@ -262,6 +262,7 @@ impl Oracle {
                 }
             }
         }
+        self.state.note_entry(entry.id, entry.payload.nonce());
         self.permits_equal_attempts()?;
         self.digests.push(self.state.digest());
         self.rooms.push(room(&self.state));

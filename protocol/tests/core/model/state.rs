@@ -317,6 +317,7 @@ impl State {
                 }
                 Effect::Surrender { epoch, .. } => surrenders = Some(epoch),
                 Effect::Fatal(why) => panic!("n{} stops: {why}", at + 1),
+                Effect::OtherHistory { node, why } => panic!("n{} refuses {node}: {why}", at + 1),
                 _ => {}
             }
         }

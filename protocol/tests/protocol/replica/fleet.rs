@@ -182,6 +182,7 @@ impl Fleet {
                 _ if self.unheard.contains(&from) || self.unheard.contains(&to) => {}
                 Body::Consensus(message) => self.handle(to, Input::Consensus { from: from_id, message }),
                 Body::Founding(message) => self.handle(to, Input::Founding { from: from_id, message }),
+                Body::Leads(span) => self.handle(to, Input::Leads { from: from_id, span }),
                 Body::Image(message) => self.handle(to, Input::Image { from: from_id, message }),
                 _ => {}
             }

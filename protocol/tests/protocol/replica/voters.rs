@@ -167,6 +167,7 @@ impl Town {
                 Body::Response(response) => self.handle(to, Input::Response(response)),
                 Body::Consensus(message) => self.handle(to, Input::Consensus { from: NodeId(from), message }),
                 Body::Founding(message) => self.handle(to, Input::Founding { from: NodeId(from), message }),
+                Body::Leads(span) => self.handle(to, Input::Leads { from: NodeId(from), span }),
                 Body::Request(request) => self.handle(to, Input::Request { from: NodeId(from), request }),
                 _ => {}
             }
