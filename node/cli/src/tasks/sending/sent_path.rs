@@ -17,7 +17,7 @@ use api::diagnostic::{Code, Diagnostic};
 use protocol::state::{Upload, UploadHash};
 use protocol::text::hex;
 use sdk::handler::exec::SentName;
-use sdk::handler::tarball::{self, HashingWriter, PackList};
+use sdk::handler::tarball::{self, HashingWriter, ListedEntry, PackList};
 use sdk::handler::word::Word;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,8 @@ pub(crate) struct SentPath {
     /// The length of the archive.
     pub(super) bytes: u64,
     times: Times,
+    /// The files as they were listed, if they have to be read again for the upload.
+    listed: Option<Vec<ListedEntry>>,
 }
 
 /// Where the modification times are stored. For a single file, the time is outside the archive, so the file keeps its
@@ -137,7 +139,7 @@ impl UnreadPath {
             let why = "the size of its archive exceeds the limit of 1GiB";
             return Err(unreadable(self.path(), &io::Error::new(ErrorKind::FileTooLarge, why)));
         }
-        Ok(SentPath { source: self, bytes: archive.bytes(), sha256: archive.finish(), times })
+        Ok(SentPath { source: self, bytes: archive.bytes(), sha256: archive.finish(), times, listed: None })
     }
 
     /// Returns the modification time of a single file, which goes into the command's input instead of the archive. A
@@ -157,6 +159,18 @@ impl SentPath {
     /// Returns a hash of the names, the modes and the content, without the times. All releases agree on it.
     pub(crate) fn content_hash(&self) -> String {
         if let Times::Archive(without_times) = &self.times { hex(without_times) } else { self.hash() }
+    }
+
+    /// Remembers the list from which the archive was packed, so that a log may grow until it is uploaded.
+    pub(crate) fn as_listed(&self, listing: &PackList) -> Self {
+        Self { listed: Some(listing.listed()), ..self.clone() }
+    }
+
+    /// Lists the files for a second reading.
+    pub(super) fn list_again(&self) -> Result<PackList, Diagnostic> {
+        let mut listing = self.source.list()?;
+        self.listed.iter().for_each(|listed| listing.restore(listed));
+        Ok(listing)
     }
 
     pub(crate) fn source(&self) -> &UnreadPath {

@@ -76,7 +76,8 @@ impl Uploader {
 
     /// Makes sure that the cluster has these archives, for tasks that are submitted next.
     pub(crate) async fn ensure(&self, paths: &[&SentPath]) -> Result<(), Diagnostic> {
-        let distinct = BTreeMap::from_iter(paths.iter().map(|path| (path.sha256, *path)));
+        // Of the lines that send one archive, the first has the list of its files.
+        let distinct = BTreeMap::from_iter(paths.iter().rev().map(|path| (path.sha256, *path)));
         let paths = Vec::from_iter(distinct.into_values());
         // One round is usually enough. But after a long transfer, or a sleep of this machine, the announcement may be
         // too old, and the round is repeated.
@@ -196,8 +197,8 @@ impl Uploader {
             }
         }
         Err(Diagnostic::new(Code::Usage, format!("`{source}` has changed while it was being sent")).hint(
-            "repeat the command when nothing writes to it; if `map` returns files into it, use \
-             `tenure map --job NAME`, which sends all files first",
+            "a file may grow, but not be rewritten; if `map` returns files over it, use `tenure map --job NAME`, \
+             which sends all files first",
         ))
     }
 
@@ -241,7 +242,7 @@ fn read_parts(path: SentPath, stored: Option<(Arc<File>, u64)>) -> mpsc::Receive
                 let mut part = vec![0; PART_BYTES.min((path.bytes - offset) as usize)];
                 file.read_exact_at(&mut part, start + offset).and_then(|()| out.write_all(&part)).map_err(failed)
             }),
-            None => path.source.list().and_then(|listing| {
+            None => path.list_again().and_then(|listing| {
                 let mut writer = BufWriter::with_capacity(PART_BYTES, out);
                 let packed = listing.write(&mut writer);
                 // After an error, the buffered bytes are not sent.

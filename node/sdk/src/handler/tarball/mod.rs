@@ -31,7 +31,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
 pub use self::hashing::{HashingWriter, sha256_of, short_hash};
-pub use self::pack::PackList;
+pub use self::pack::{ListedEntry, PackList};
 pub use self::sent_tree::{ChangedFile, SentTree};
 pub use self::staging::{SentVersion, StagedFile, Staging};
 pub(crate) use self::unpack::{Label, Unpacked, Unpacker};

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use serde::{Deserialize, Serialize};
 use tar::{Builder, EntryType, Header};
 
 use super::note::{self, EntryNote};
@@ -60,6 +61,10 @@ struct PackEntry {
     /// The time of the last change to the content or to the inode, which no program can set.
     changed_ns: u64,
 }
+
+/// The hash of an entry's name, with the length and the modification time that the entry had when it was listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedEntry(u64, Option<u64>, u64);
 
 /// A writer that passes all bytes to two others.
 struct TeeWriter<'a>(&'a mut dyn Write, &'a mut dyn Write);
@@ -112,6 +117,23 @@ impl PackList {
         self.entries.into_iter().map(|entry| (entry.name, entry.bytes, entry.modified_ns))
     }
 
+    /// Returns the facts with which [`PackList::restore`] can repeat this list in the same process.
+    #[must_use]
+    pub fn listed(&self) -> Vec<ListedEntry> {
+        self.entries.iter().map(|entry| ListedEntry(entry.name_hash(), entry.bytes, entry.modified_ns)).collect()
+    }
+
+    /// Goes back to the entries, lengths and times of an earlier list of the same path. The archive is then the same as
+    /// before, even if files have been added or have grown.
+    pub fn restore(&mut self, listed: &[ListedEntry]) {
+        let listed = HashMap::<_, _>::from_iter(listed.iter().map(|entry| (entry.0, entry)));
+        self.entries.retain_mut(|entry| {
+            let Some(&&ListedEntry(_, bytes, modified_ns)) = listed.get(&entry.name_hash()) else { return false };
+            (entry.bytes, entry.modified_ns) = (bytes, modified_ns);
+            true
+        });
+    }
+
     /// Returns the modification time of its only entry, in nanoseconds since 1970, if that is a file.
     #[must_use]
     pub fn time_of_sole_file(&self) -> Option<u64> {
@@ -140,11 +162,11 @@ impl PackList {
         self.visit(source, name, &metadata, is_left_out, &mut Vec::new())
     }
 
-    /// Writes the archive. Fails if the length of a file has changed since it was listed.
+    /// Writes the archive. A file that has grown is packed at the length that it had when it was listed.
     ///
     /// # Errors
     ///
-    /// The reason why a file cannot be read, or the error of `out`.
+    /// If a file has shrunk or cannot be read, or the error of `out`.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         self.write_both(out, &mut io::sink())
     }
@@ -254,6 +276,12 @@ impl PackEntry {
         }
     }
 
+    fn name_hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.name.hash(&mut hasher);
+        hasher.finish()
+    }
+
     /// Returns the note of this entry. `link_group` is shared by the entries that are the same file on this machine.
     fn note(&self, notes: &EntryNotes, link_group: Option<u64>) -> Option<EntryNote> {
         let note = EntryNote { modified_ns: self.modified_ns, ..EntryNote::default() };
@@ -290,8 +318,8 @@ impl PackEntry {
         let mut content = File::open(&self.source).map_err(with_path(&self.name))?.take(bytes);
         io::copy(&mut content, out)?;
         // `limit` is the number of expected bytes that could not be read.
-        if content.limit() > 0 || content.get_ref().metadata()?.len() != bytes {
-            return Err(with_path(&self.name)(io::Error::other("it has changed while it was read")));
+        if content.limit() > 0 {
+            return Err(with_path(&self.name)(io::Error::other("it has shrunk while it was read")));
         }
         // The content is padded with zeros to whole blocks.
         out.write_all(&[0; BLOCK][..(bytes.next_multiple_of(BLOCK as u64) - bytes) as usize])

@@ -101,14 +101,27 @@ fn a_listing_refuses_a_loop_and_a_file_beyond_its_limit_without_reading_it() {
 }
 
 #[test]
-fn a_file_that_changes_its_length_is_not_packed_in_part() {
-    for content in ["", "longer"] {
-        let (from, mut listing) = (tempdir().unwrap(), PackList::new(100));
-        write(from.path(), "a", "old", 0o644);
-        listing.add(from.path(), Path::new("")).unwrap();
-        write(from.path(), "a", content, 0o644);
-        assert_eq!(listing.write(&mut Vec::new()).unwrap_err().to_string(), "`a`: it has changed while it was read");
-    }
+fn a_path_is_packed_as_it_was_listed_unless_a_file_has_shrunk() {
+    let from = tempdir().unwrap();
+    let list = || {
+        let mut listing = PackList::new(100).with_times();
+        listing.add(from.path(), Path::new("logs")).unwrap();
+        listing
+    };
+    let archive_of = |listing: &PackList| {
+        let mut archive = Vec::new();
+        listing.write(&mut archive).map(|()| archive)
+    };
+    write(from.path(), "a", "old", 0o644);
+    let first = list();
+    let archive = archive_of(&first).unwrap();
+    write(from.path(), "a", "old and new", 0o644);
+    write(from.path(), "b", "added", 0o644);
+    let mut second = list();
+    second.restore(&first.listed());
+    assert!(archive_of(&first).unwrap() == archive && archive_of(&second).unwrap() == archive);
+    write(from.path(), "a", "", 0o644);
+    assert_eq!(archive_of(&first).unwrap_err().to_string(), "`logs/a`: it has shrunk while it was read");
 }
 
 #[test]

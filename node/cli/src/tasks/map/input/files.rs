@@ -93,8 +93,9 @@ impl LineFiles {
         if known.len() >= KNOWN_MAX {
             known.clear();
         }
+        // Only this line carries the list, because its upload serves the later lines, too.
         known.extend(fingerprint.map(|fingerprint| (path, (fingerprint, sent.clone()))));
-        Ok(sent)
+        Ok(sent.as_listed(&listing))
     }
 }
 
