@@ -50,32 +50,31 @@ fn a_backup_into_a_directory_without_write_permission_names_the_cause() {
 
 #[test]
 fn a_replaced_file_keeps_its_acl_and_gets_no_other() {
-    let names = ["shared", "plain", "res/1.out", "res/.index.jsonl"];
+    let names = ["shared", "plain"];
     let (cluster, laptop) = (one_node(), Laptop::with(&names.map(|name| (name, ""))));
     laptop.write("lines", "1\n");
     // A file system without ACLs leaves only the modes to compare.
-    for (name, kind, bits) in [("shared", ACL, 6), ("res/1.out", ACL, 6), (".", "system.posix_acl_default", 7)] {
+    for (name, kind, bits) in [("shared", ACL, 6), (".", "system.posix_acl_default", 7)] {
         let _ = setxattr(laptop.path(name), kind, &acl_with(bits), XattrFlags::empty());
     }
     let access = || names.map(|name| access_of(&laptop.path(name)));
     let before = access();
-    let words = "map --input lines --results res --return shared --return plain -- sh -c";
+    let words = "map --input lines --return shared --return plain -- sh -c";
     laptop.ok(&cluster, words, &["umask 0; echo new | tee shared plain"]);
-    assert_eq!(["shared", "plain", "res/1.out"].map(|name| laptop.read(name)), ["new\n"; 3]);
+    assert_eq!(names.map(|name| laptop.read(name)), ["new\n"; 2]);
     assert_eq!(access(), before);
 }
 
 #[test]
 fn a_replaced_file_does_not_pass_its_permissions_to_another_group() {
-    let (cluster, laptop) = (one_node(), Laptop::with(&[("file", "old"), ("res/1.out", "old"), ("lines", "1\n")]));
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("file", "old"), ("lines", "1\n")]));
     // Only root can give a file to a foreign group. The command line runs without that capability.
-    let names = ["file", "res/1.out"];
-    if !do_permissions_apply() || names.iter().any(|name| chown(laptop.path(name), None, Some(27_005)).is_err()) {
+    if !do_permissions_apply() || chown(laptop.path("file"), None, Some(27_005)).is_err() {
         return;
     }
-    let ran = laptop.run(&cluster, "map --input lines --results res --return file -- sh -c", &["echo new | tee file"]);
-    assert!(ran.status.success() && err(&ran).matches("cannot keep the group").count() == 2, "{}", err(&ran));
-    assert_eq!(names.map(|name| access_of(&laptop.path(name)).0), [0o600; 2]);
+    let ran = laptop.run(&cluster, "map --input lines --return file -- sh -c", &["echo new | tee file"]);
+    assert!(ran.status.success() && err(&ran).contains("cannot keep the group"), "{}", err(&ran));
+    assert_eq!(access_of(&laptop.path("file")).0, 0o600);
 }
 
 /// Returns an ACL that gives these permissions to the owner and to one other user, and none to the owning group.

@@ -1,6 +1,7 @@
 //! Tests of `--send` and `--return`. The nodes never use the client's directory, because each attempt has its own.
 
 use std::fs::{self, File, Permissions};
+use std::io::Write as _;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -13,12 +14,12 @@ use tempfile::TempDir;
 use crate::command_line::{err, out};
 use crate::support::{Machine, TIMEOUT, TestCluster, comes_true_within, command, lan, tenure};
 
-/// The current directory of a user, and their state directory.
-pub(super) struct Laptop(TempDir, TempDir);
+/// The current directory of a user.
+pub(super) struct Laptop(TempDir);
 
 impl Laptop {
     pub(super) fn with(files: &[(&str, &str)]) -> Self {
-        let laptop = Self(tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let laptop = Self(tempfile::tempdir().unwrap());
         files.iter().for_each(|(name, content)| laptop.write(name, content));
         laptop
     }
@@ -37,7 +38,7 @@ impl Laptop {
 
     /// Waits until a new file is newer than all existing ones, so that a coarse clock decides nothing.
     pub(super) fn await_later_time(&self) {
-        let now = || tempfile::tempfile_in(self.1.path()).unwrap().metadata().unwrap().modified().unwrap();
+        let now = || tempfile::tempfile().unwrap().metadata().unwrap().modified().unwrap();
         let begin = SystemTime::now();
         while now() <= begin {
             std::thread::sleep(Duration::from_millis(1));
@@ -60,7 +61,6 @@ impl Laptop {
     pub(super) fn run(&self, cluster: &TestCluster, words: &str, rest: &[&str]) -> Output {
         let nodes = cluster.processes.https();
         let mut command = command(&Vec::from_iter(words.split(' ')), &self.path(".context"));
-        command.env("XDG_STATE_HOME", self.1.path());
         command.args(rest).env("TENURE_NODES", nodes.join(",")).current_dir(self.0.path()).output().unwrap()
     }
 
@@ -285,17 +285,19 @@ fn a_retry_replaces_only_files_that_its_job_sends() {
 }
 
 #[test]
-fn an_attach_reverts_no_edit_and_fetches_missing_files_again() {
-    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n3\n"), ("out/1", "local")]));
-    let script = "echo $0 | tee out/$0 > out/all; echo same > out/same; mkdir out/__pycache__; : > out/__pycache__/c";
-    let said = err(&laptop.run(&cluster, "map --job j --input lines --return out/ -- sh -c", &[script]));
-    assert!(said.contains("saved as `.tenure-replaced/1/out/1`"), "{said}");
-    assert!(said.contains("versions of 1 file, and only the last line's is kept: `out/all`"), "{said}");
-    assert!(!laptop.path("out/__pycache__").exists());
+fn an_attach_saves_an_edit_and_leaves_an_equal_file_alone() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n3\n"), ("out/1", "older")]));
+    laptop.await_later_time();
+    let script = "echo $0 > out/$0; echo same > out/same; mkdir out/__pycache__; : > out/__pycache__/c";
+    laptop.ok(&cluster, "map --job j --input lines --return out/ -- sh -c", &[script]);
+    assert!(!laptop.path("out/__pycache__").exists() && !laptop.path(".tenure-replaced").exists());
     laptop.write("out/1", "edited");
-    ["out/2", "out/all"].iter().for_each(|name| fs::remove_file(laptop.path(name)).unwrap());
+    fs::remove_file(laptop.path("out/2")).unwrap();
+    let fetched = laptop.time_of("out/3");
+    laptop.await_later_time();
     laptop.ok(&cluster, "job attach j", &[]);
-    assert_eq!(["out/1", "out/2", "out/all"].map(|name| laptop.read(name)), ["edited", "2\n", "3\n"]);
+    assert_eq!(["out/1", "out/2", ".tenure-replaced/1/out/1"].map(|name| laptop.read(name)), ["1\n", "2\n", "edited"]);
+    assert_eq!(laptop.time_of("out/3"), fetched);
 
     laptop.ok(&cluster, "run --return __pycache__/ -- touch __pycache__/named", &[]);
     assert!(laptop.path("__pycache__/named").exists());
@@ -312,7 +314,7 @@ fn a_job_is_disturbed_neither_by_its_results_nor_by_new_times() {
     let map = "map --job j --input lines --send d --send {} -- cat";
     laptop.ok(&cluster, map, &[]);
     ["d/a", "f"].iter().for_each(|name| File::open(laptop.path(name)).unwrap().set_modified(UNIX_EPOCH).unwrap());
-    assert_eq!(laptop.ok(&cluster, map, &[]), "1");
+    assert!(err(&laptop.run(&cluster, map, &[])).contains("has already finished"));
     laptop.write("f", "edited in place");
     let said = err(&laptop.run(&cluster, map, &[]));
     assert!(said.contains("other files") && said.contains("`tenure job attach j`"), "{said}");
@@ -367,50 +369,94 @@ fn a_local_change_is_saved_before_a_returned_file_replaces_it() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("d/edited", "old"), ("d/plain", "old"), ("lines", "1\n")]));
     let script = "for f in edited plain created; do printf new > d/$f; done";
     laptop.ok(&cluster, "map --job j --detach --input lines --send d --return d -- sh -c", &[script]);
+    laptop.await_later_time();
     laptop.write("d/edited", "mine");
     laptop.write("d/created", "mine too");
     laptop.date("d/created", UNIX_EPOCH);
     let said = err(&laptop.run(&cluster, "job attach j", &[]));
-    assert!(said.contains("saved as `.tenure-replaced/1/d/created`, `.tenure-replaced/1/d/edited`"), "{said}");
-    assert!(said.contains("replaced 1 local file: `d/plain`") && !said.contains("touched"), "{said}");
+    assert!(said.contains("as `.tenure-replaced/1/d/created`, `.tenure-replaced/1/d/edited`"), "{said}");
+    assert!(!said.contains("d/plain") && !said.contains("out of date"), "{said}");
     let names = ["d/edited", ".tenure-replaced/1/d/edited", ".tenure-replaced/1/d/created"];
     assert_eq!(names.map(|name| laptop.read(name)), ["new", "mine", "mine too"]);
 }
 
 #[test]
-fn an_edited_source_outside_the_directory_is_named_and_not_touched() {
-    let (cluster, laptop, other) = (one_node(), Laptop::with(&[]), Laptop::with(&[("in", "old")]));
-    symlink(other.path("in"), laptop.path("in")).unwrap();
-    let absolute = other.path("in").display().to_string();
-    for (source, edit) in [(absolute.as_str(), "edited"), ("in", "edited again")] {
-        let task = laptop.ok(&cluster, "submit exec --return out --send", &[source, "--", "cp", "in", "out"]);
-        other.write("in", edit);
-        let edited = other.time_of("in");
-        let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
-        assert!(said.contains("cannot check or touch 1 sent path"), "{said}");
-        assert_eq!(other.time_of("in"), edited);
+fn a_fetch_names_the_inputs_that_have_changed_and_touches_none() {
+    let (cluster, other) = (one_node(), Laptop::with(&[("far", "old")]));
+    let laptop = Laptop::with(&[("d/edited", "old"), ("d/kept", "old")]);
+    let far = other.path("far").display().to_string();
+    let task = laptop.ok(&cluster, "submit exec --return out --send d --send", &[&far, "--", "touch", "out"]);
+    other.write("far", "edited");
+    for name in ["d/edited", "d/added"] {
+        laptop.write(name, "edited");
+        laptop.date(name, UNIX_EPOCH);
     }
+    let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
+    assert!(said.contains("2 inputs changed") && said.contains(&format!("`{far}`, `d/edited`")), "{said}");
+    assert_eq!(["d/edited", "d/added"].map(|name| laptop.time_of(name)), [UNIX_EPOCH; 2]);
 }
 
 #[test]
-fn a_line_runs_again_if_its_large_archive_or_saved_output_is_damaged() {
+fn different_contents_under_one_name_are_an_error() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n")]));
+    let map = laptop.run(&cluster, "map --input lines --return SUMS -- sh -c", &["echo $0 >> SUMS"]);
+    let tasks = ["a", "b"].map(|text| laptop.ok(&cluster, "submit exec --return f -- sh -c", &["echo $0 > f", text]));
+    for ran in [map, laptop.run(&cluster, "task wait --fetch", &[&tasks[0], &tasks[1]])] {
+        assert!(ran.status.code() == Some(1) && err(&ran).contains("different contents under one name"), "{ran:?}");
+    }
+    assert_eq!(laptop.read("f"), "a\n");
+}
+
+#[test]
+fn a_growing_log_is_sent_alone_or_in_a_directory() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "logs\nlogs/current\n")]));
+    laptop.write("logs/current", &"x".repeat(3 << 20));
+    let nodes = cluster.processes.https().join(",");
+    let mut log = File::options().append(true).open(laptop.path("logs/current")).unwrap();
+    std::thread::scope(|scope| {
+        let maps = scope.spawn(|| {
+            ["map", "map --job j"].map(|map| {
+                let mut command = command(&Vec::from_iter(map.split(' ')), &laptop.path(".context"));
+                command.args(["--input=lines", "--send={}", "--", "test", "-s"]);
+                command.env("TENURE_NODES", &nodes).current_dir(laptop.path("")).output().unwrap()
+            })
+        });
+        while !maps.is_finished() {
+            log.write_all(b"x").unwrap();
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        maps.join().unwrap().iter().for_each(|ran| assert!(ran.status.success(), "{ran:?}"));
+    });
+}
+
+#[test]
+fn the_hook_of_a_command_with_files_needs_no_shared_directory() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("a", "")]));
+    let note = format!("pwd > '{0}.part' && mv '{0}.part' '{0}'", laptop.path("place").display());
+    laptop.ok(&cluster, "submit exec --retries 0 --send a --on-failure", &[&note, "--", "false"]);
+    cluster.until("the hook has run", || laptop.path("place").exists());
+    assert!(laptop.read("place").contains("/work-"), "{}", laptop.read("place"));
+}
+
+#[test]
+fn a_damaged_large_archive_or_output_is_an_error_until_its_line_runs_again() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "17000000\n")]));
     // A node checks the hash only of a file of at most 16 MiB.
     for (kind, flags, script, name) in [
         ("returned", " --return big", "head -c $0 /dev/zero > big", "big"),
-        ("stdout", "", "head -c $0 /dev/zero", "results/1.out"),
+        ("stdout", "", "head -c $0 /dev/zero", "stdout/1.out"),
     ] {
-        let map = |mode: &str| {
-            laptop.run(&cluster, &format!("map --job {kind} {mode} --input lines{flags} -- sh -c"), &[script])
-        };
-        assert!(map("--detach").status.success());
+        laptop.ok(&cluster, &format!("map --job {kind} --detach --input lines{flags} -- sh -c"), &[script]);
         let task = laptop.ok(&cluster, "job tasks -o name", &[kind]);
         assert_eq!(cluster.ended(&task).state, TaskState::Done);
         let stored = cluster.processes.data_directory(0).join(format!("outputs/{task}-1.{kind}"));
         File::options().write(true).open(stored).unwrap().write_all_at(b"damage", 1 << 20).unwrap();
 
-        let attached = map("--results results");
-        assert!(attached.status.success() && err(&attached).contains("line 1 runs again"), "{}", err(&attached));
+        let attach = format!("job attach {kind} --results {kind}");
+        let damaged = laptop.run(&cluster, &attach, &[]);
+        assert!(damaged.status.code() == Some(1) && err(&damaged).contains("is damaged"), "{damaged:?}");
+        laptop.ok(&cluster, "job retry", &[kind, "1"]);
+        laptop.ok(&cluster, &attach, &[]);
         assert!(fs::read(laptop.path(name)).unwrap() == vec![0_u8; 17_000_000]);
     }
 }
@@ -424,118 +470,46 @@ fn a_link_that_would_have_changed_the_result_is_named() {
     let split = said("echo new > v");
     assert!(split.contains("change to `v` did not reach `current`"), "{split}");
     let replaced = said("echo newer > current");
-    assert!(replaced.contains("replaced 1 symbolic link, instead of writing to the target: `current`"), "{replaced}");
+    assert!(replaced.contains("`.tenure-replaced/1/current`"), "{replaced}");
 }
 
 #[test]
-fn a_retry_names_the_changes_of_an_earlier_run_that_it_leaves_in_place() {
-    let (cluster, laptop) = (one_node(), Laptop::with(&[("f", "good"), ("s", "echo broken > f"), ("lines", "f\n")]));
-    laptop.ok(&cluster, "map --job j --input lines --send s --send {} --return {} -- sh s", &[]);
-    laptop.write("s", "true");
-    laptop.ok(&cluster, "job retry j 1 --send s", &[]);
-    let said = err(&laptop.run(&cluster, "job attach j", &[]));
-    assert!(said.contains("the earlier run's version stays: `f`"), "{said}");
-}
-
-#[test]
-fn an_older_job_loses_no_edit_that_a_newer_job_has_returned() {
+fn an_older_job_does_not_replace_a_newer_result_without_a_backup() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("f", "one"), ("lines", "f\n")]));
-    let format = |job: &str| {
-        let map = format!("map --job {job} --input lines --send f --return f -- sh -c");
-        laptop.ok(&cluster, &map, &["printf . >> f"]);
-    };
-    format("detached --detach");
-    format("attached");
+    let script = "printf . >> f; cp f out";
+    laptop.ok(&cluster, "map --job older --detach --input lines --send f --return . -- sh -c", &[script]);
+    laptop.await_later_time();
     laptop.write("f", "two");
-    format("newer");
-    laptop.ok(&cluster, "job attach attached", &[]);
-    assert_eq!(laptop.read("f"), "two.");
-    laptop.ok(&cluster, "job attach detached", &[]);
-    assert_eq!(["f", ".tenure-replaced/1/f"].map(|name| laptop.read(name)), ["one.", "two."]);
-
-    format("renamed --detach");
-    fs::rename(laptop.path("f"), laptop.path("g")).unwrap();
-    let said = err(&laptop.run(&cluster, "job attach renamed", &[]));
-    assert!(said.contains("did not have any more: `f`"), "{said}");
+    laptop.ok(&cluster, "run --send f --return . -- sh -c", &[script]);
+    laptop.ok(&cluster, "job attach older", &[]);
+    let names = ["f", "out", ".tenure-replaced/1/f", ".tenure-replaced/1/out"];
+    assert_eq!(names.map(|name| laptop.read(name)), ["one.", "one.", "two.", "two."]);
 }
 
 #[test]
-fn each_run_of_a_schedule_is_newer_than_the_last_and_older_than_an_edit() {
-    let (cluster, laptop) = (one_node(), Laptop::with(&[("source", "old"), ("ahead", ""), ("status", "")]));
-    laptop.date("ahead", SystemTime::now() + Duration::from_secs(1800));
-    let script = "echo $TENURE_ATTEMPT | tee status new > log-$TENURE_ATTEMPT";
-    laptop.ok(&cluster, "schedule add s --every 24h --queue --send . --return . -- sh -c", &[script]);
-    laptop.write("source", "edited");
+fn each_run_of_a_schedule_replaces_the_last_one_without_a_backup() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("report.sh", "echo $TENURE_TASK > report")]));
+    laptop.ok(&cluster, "schedule add s --every 24h --queue --send report.sh --return report -- sh report.sh", &[]);
     for _ in 0..2 {
-        let before = laptop.time_of("source");
-        laptop.await_later_time();
         let task = laptop.ok(&cluster, "schedule run s", &[]);
-        let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
-        assert!(said.contains("touched 1 path") && !said.contains(".tenure-replaced"), "{said}");
-        let times = [before, laptop.time_of("status"), laptop.time_of("source")];
-        assert!(times.is_sorted_by(|a, b| a < b), "{times:?}");
+        assert_eq!(err(&laptop.run(&cluster, "task wait --fetch", &[&task])), "");
+        assert_eq!(laptop.read("report").trim_end(), task);
+        // The cluster's dates have a tolerance of a few milliseconds.
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
 #[test]
-fn an_edit_of_a_result_is_newer_than_the_results_of_a_retry() {
-    let (cluster, laptop) = (one_node(), Laptop::with(&[("src/f", "old"), ("lines", "src/f\nout\n")]));
-    laptop.ok(&cluster, "map --job j --input lines --send src --return . -- sh -c", &["echo new > $0"]);
-    let retry = || {
-        laptop.await_later_time();
-        laptop.ok(&cluster, "job retry j 2", &[]);
-        laptop.ok(&cluster, "job attach j", &[]);
-        laptop.time_of("out") < laptop.time_of("src/f")
-    };
-    assert!(!retry());
-    laptop.write("src/f", "edited");
-    assert!(retry());
-}
-
-#[test]
-fn a_file_behind_a_linked_directory_is_saved_and_the_link_is_named() {
+fn a_file_behind_a_linked_directory_is_saved() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("releases/1/f", "old")]));
     symlink("releases/1", laptop.path("current")).unwrap();
     let script = "mkdir releases/2; echo new > releases/2/f; rm -r current; ln -s releases/2 current";
-    let said = err(&laptop.run(&cluster, "run -n --send . --return . -- sh -c", &[script]));
-    assert!(said.contains("written through 1 symbolic link") && !said.contains("touched"), "{said}");
+    laptop.ok(&cluster, "run -n --send . --return . -- sh -c", &[script]);
     assert_eq!(laptop.read(".tenure-replaced/1/current/f"), "old");
 }
 
 #[test]
-fn a_new_result_of_another_command_is_a_changed_source() {
-    let (cluster, laptop) = (one_node(), Laptop::with(&[("out/a", "")]));
-    let submit = |words: &str| laptop.ok(&cluster, &format!("submit exec {words}"), &[]);
-    let fetch = |tasks: &[&str]| laptop.ok(&cluster, "task wait --fetch", tasks);
-    laptop.ok(&cluster, "schedule add s --every 24h --send . --return . -- touch nightly", &[]);
-    let [apart, together] = ["apart", "together"].map(|name| submit(&format!("--send . --return . -- touch {name}")));
-    let [b, c] = ["out/b", "out/c"].map(|name| submit(&format!("--send out --return out -- touch {name}")));
-
-    fetch(&[&b]);
-    fetch(&[&apart]);
-    assert!(laptop.time_of("apart") < laptop.time_of("out/b"));
-    fetch(&[&c, &together]);
-    assert!(laptop.time_of("together") < laptop.time_of("out/c"));
-    fetch(&[&laptop.ok(&cluster, "schedule run s", &[])]);
-    assert!(laptop.time_of("nightly") < laptop.time_of("out/c"));
-}
-
-#[test]
-fn a_directory_that_has_gained_or_lost_an_entry_is_newer_than_the_results() {
-    let directories = ["added", "deep", "removed", "renamed", "edited", "filled"];
-    let (cluster, laptop) = (one_node(), Laptop::with(&[]));
-    directories.iter().for_each(|name| laptop.write(&format!("{name}/a"), ""));
-    let task = laptop.ok(&cluster, "submit exec --send . --return . -- touch filled/result index", &[]);
-    ["added/b", "deep/new/b", "edited/a"].iter().for_each(|name| laptop.write(name, "new"));
-    fs::remove_file(laptop.path("removed/a")).unwrap();
-    fs::rename(laptop.path("renamed/a"), laptop.path("renamed/z")).unwrap();
-    laptop.ok(&cluster, "task wait --fetch", &[&task]);
-    let are_newer = directories.map(|name| laptop.time_of(name) > laptop.time_of("index"));
-    assert_eq!(are_newer, [true, true, true, true, false, false]);
-}
-
-#[test]
-fn a_retry_recreates_the_returned_files_that_are_neither_here_nor_in_the_cluster() {
+fn a_retry_recreates_the_returned_files_that_the_cluster_has_lost() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "a\nb\n")]));
     laptop.ok(&cluster, "map --job j --input lines --results results --return {} -- touch {}", &[]);
     // The node moves files from the first directory to the second one.
@@ -547,7 +521,7 @@ fn a_retry_recreates_the_returned_files_that_are_neither_here_nor_in_the_cluster
     fs::remove_file(laptop.path("b")).unwrap();
     let said = err(&laptop.run(&cluster, "job attach j --results results", &[]));
     assert!(said.contains("job retry --missing") && !said.contains("another job"), "{said}");
-    assert_eq!(laptop.ok(&cluster, "job retry --missing j --results results", &[]), "j: 1 task will run again");
+    assert_eq!(laptop.ok(&cluster, "job retry --missing j --results results", &[]), "j: 2 tasks will run again");
     laptop.ok(&cluster, "job attach j --results results", &[]);
     assert!(laptop.path("b").exists());
 }

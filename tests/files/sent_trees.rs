@@ -1,5 +1,4 @@
 //! A property of `--send` and `--return`: after any edits, make does the same in the cluster as on this machine.
-//! That includes edits between sending the files and fetching the results, none of which is lost.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -35,11 +34,10 @@ fn make_builds_the_same_files_in_the_cluster_as_locally() {
     for seed in 0..4 {
         let mut twins = Twins::new(seed);
         for round in 0..8 {
-            let (printed, local) = match twins.random.random_range(0..4) {
+            let (printed, local) = match twins.random.random_range(0..3) {
                 0 => (twins.run(&cluster, false), twins.make_locally()),
                 1 => (twins.run(&cluster, true), twins.make_locally()),
-                2 => (twins.retry(&cluster, &format!("j{seed}-{round}")), twins.make_locally()),
-                _ => twins.edit_meanwhile(&cluster),
+                _ => (twins.retry(&cluster, &format!("j{seed}-{round}")), twins.make_locally()),
             };
             assert_eq!(printed, local, "the built targets of seed {seed}, round {round}");
             assert_eq!(files_of(&twins.sent.path("")), files_of(&twins.local.path("")), "seed {seed}, round {round}");
@@ -66,31 +64,6 @@ impl Twins {
         let made = Command::new("make").arg("-s").current_dir(self.local.path("")).output().unwrap();
         assert!(made.status.success(), "{}", err(&made));
         out(&made).trim_end().to_owned()
-    }
-
-    /// Builds both copies, and edits them before the cluster's results are fetched. Then builds them again, and returns
-    /// the targets that this has built in the cluster and locally.
-    fn edit_meanwhile(&mut self, cluster: &TestCluster) -> (String, String) {
-        self.edit(ANY_EDITS);
-        // This edit makes sure that the report is returned.
-        let settings = self.random.random::<u64>().to_string();
-        [&self.local, &self.sent].iter().for_each(|copy| copy.write("settings", &settings));
-        self.local.await_later_time();
-        let task = self.sent.ok(cluster, "submit exec --send . --return . -- make -s", &[]);
-        let built = self.make_locally();
-        self.edit(CURRENT_EDITS);
-        let is_overwritten = self.random.random();
-        if is_overwritten {
-            self.sent.write("report", "by hand");
-        }
-        let fetched = self.sent.run(cluster, "task wait --fetch", &[&task]);
-        assert_eq!(out(&fetched).trim_end(), built, "{}", err(&fetched));
-        assert_eq!(err(&fetched).contains(".tenure-replaced"), is_overwritten, "{}", err(&fetched));
-        if is_overwritten {
-            assert_eq!(self.sent.read(".tenure-replaced/1/report"), "by hand");
-            fs::remove_dir_all(self.sent.path(".tenure-replaced")).unwrap();
-        }
-        (self.sent.ok(cluster, "run -n --send . --return . -- make -s", &[]), self.make_locally())
     }
 
     /// Edits the project, and builds it with `tenure run`, either as `.` or with a flag for each of its parts.
@@ -165,9 +138,6 @@ fn files_of(root: &Path) -> BTreeMap<PathBuf, (String, bool)> {
     }
     files
 }
-
-/// The edits of sources that do not date a file back. A fetch notices such a file, although a local make does not.
-const CURRENT_EDITS: u32 = 5;
 
 const SOURCE_EDITS: u32 = 6;
 

@@ -293,6 +293,7 @@ async fn submit_and_wait(
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let mut wait_state = task::WaitState { begin: Instant::now(), has_responded: true };
+    let outputs = OutputFetcher::new(cluster.clone(), &frame.output, frame.timeout);
     // The idempotency key names the session. That is how the nodes know to cancel the task when the session ends.
     let mut key = session.prefix().await?;
     let mut recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
@@ -317,7 +318,6 @@ async fn submit_and_wait(
             recorded = wait_state.with_retries(frame, || record(cluster, &again)).await?;
             continue;
         }
-        let outputs = OutputFetcher::new(cluster.clone(), &frame.output, frame.timeout);
         let is_one_of_several = false;
         let is_whole = task::print_end(&end, is_one_of_several, ReturnedFiles::Fetch, &outputs, &frame.output).await?;
         return Ok(if is_whole { Exit::OK } else { Exit::FAILED });

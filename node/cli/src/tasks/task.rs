@@ -98,7 +98,6 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
         let end = async { end_of(id?, &mut wait_state, frame).await };
         match end.await {
             Ok(task) => {
-                let task = if files == ReturnedFiles::Fetch { with_origin(task, frame).await? } else { task };
                 if !print_end(&task, tasks.len() > 1, files, &outputs, &frame.output).await? {
                     exit = Exit::FAILED;
                 }
@@ -111,24 +110,6 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
         }
     }
     Ok(exit)
-}
-
-/// Returns an ended task with its *origin*, the schedule or job that has submitted it, if the task has returned files.
-///
-/// Fetching the files needs the origin, to recognise the files that earlier runs have returned. It would otherwise take
-/// them for new source files, and touch them. The response to a long poll omits the origin, as well as `options`, so
-/// such a task is read again.
-async fn with_origin(ended: Document<Task>, frame: &CommandFrame) -> Result<Document<Task>, Diagnostic> {
-    if ended.options.is_some() || !CommandOutput::of(&ended).has_returned_files() {
-        return Ok(ended);
-    }
-    let Ok(id) = parse::task(&ended.id) else { return Ok(ended) };
-    let mut wait_state = WaitState { begin: Instant::now(), has_responded: false };
-    match end_of(id, &mut wait_state, frame).await {
-        // The task's retention has ended in between, so this response is all that is left of it.
-        Err(error) if error.code == Code::NotFound => Ok(ended),
-        reread => reread,
-    }
 }
 
 /// The state of a wait for the ends of tasks.
@@ -458,40 +439,7 @@ const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(6);
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::shell::credentials::CredentialArgs;
-    use crate::shell::output::Color;
-    use crate::tasks::mock_node::MockNode;
-
-    #[tokio::test]
-    async fn a_fetch_goes_on_without_the_origin_only_if_the_task_is_gone() {
-        let node = MockNode::bind();
-        let frame = CommandFrame {
-            output: Output::new(Format::Table, Color::Never, true, true),
-            timeout: None,
-            nodes: vec![node.address()],
-            is_stale: false,
-            is_last_literal: false,
-            credentials: CredentialArgs::default(),
-        };
-        std::thread::spawn(move || {
-            for (status, code) in [("403 Forbidden", "forbidden"), ("404 Not Found", "not-found")] {
-                let refusal = json!({ "type": format!("about:blank#{code}"), "code": code, "detail": "refused" });
-                node.receive("\r\n\r\n").answer(status, &refusal.to_string());
-            }
-        });
-        let report = json!({
-            "exit_code": 0, "stdout": "", "stderr": "",
-            "returned_file": { "node": "1", "attempt": 1, "bytes": 1, "sha256": "00" },
-        });
-        let ended = json!({ "id": "t4", "kind": exec::KIND, "state": "done", "output": report.to_string() });
-        let ended: Document<Task> = serde_json::from_value(ended).unwrap();
-
-        assert_eq!(with_origin(ended.clone(), &frame).await.unwrap_err().code, Code::Forbidden);
-        assert_eq!(with_origin(ended.clone(), &frame).await.unwrap(), ended);
-    }
 
     #[test]
     fn the_budget_shows_failures_apart_from_dead_workers() {

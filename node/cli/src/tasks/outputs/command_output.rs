@@ -5,6 +5,8 @@
 //! can download. So `cut_in_report` returns what is missing from the result, and `cut` only what is missing from the
 //! files, too.
 
+use std::time::{Duration, SystemTime};
+
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, TaskState};
 use sdk::handler::exec::{self, Cut, Report};
@@ -12,13 +14,13 @@ use sdk::handler::outputs::{OutputFiles, OutputStream};
 use sdk::migration::cuts;
 
 use super::OutputError;
-use super::receipts::Series;
 
 /// The result of a command, with the files that have the rest of its output.
 #[derive(Debug, Default)]
 pub(crate) struct CommandOutput {
     pub(super) task: String,
-    pub(super) series: Option<Series>,
+    /// The time at which the task was submitted, by the cluster's clock.
+    pub(super) submitted: Option<SystemTime>,
     /// The command's report, which is the task's result: its exit code, and its stdout and stderr or their ends.
     pub(crate) report: Report,
     /// The parts that `report` lacks.
@@ -33,15 +35,16 @@ impl CommandOutput {
         // `tenure worker exec` reports a failure in the same form, for any task type.
         let may_be_report = task.kind == exec::KIND || task.state == TaskState::Failed;
         let parsed = may_be_report.then(|| Self::parse(&task.id, &result)).flatten();
-        let series = task.schedule.clone().map(Series::Schedule).or_else(|| task.job.clone().map(Series::Job));
-        Self { series, ..parsed.unwrap_or_else(|| Self::plain(result)) }
+        let date = task.submitted_at.as_deref().and_then(|date| api::parse::date(date).ok());
+        let submitted = date.map(|date| SystemTime::UNIX_EPOCH + Duration::from_millis(date.0));
+        Self { submitted, ..parsed.unwrap_or_else(|| Self::plain(result)) }
     }
 
     /// Parses the result of a command. Returns `None` if it is something else.
     pub(crate) fn parse(task: &str, result: &[u8]) -> Option<Self> {
         let report = Report::parse(result)?;
         let cut = cuts::infer_cut(result, &report);
-        Some(Self { task: task.to_owned(), series: None, report, cut, files: OutputFiles::parse(result) })
+        Some(Self { task: task.to_owned(), submitted: None, report, cut, files: OutputFiles::parse(result) })
     }
 
     /// Treats the result of another task type as stdout.

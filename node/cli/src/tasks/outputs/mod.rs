@@ -21,20 +21,15 @@ mod command_output;
 mod copied;
 mod destination;
 pub(crate) mod erase;
-mod fetch_report;
-mod known_results;
-mod owners;
-mod receipts;
+mod listed_names;
 mod results_directory;
 mod results_index;
 mod returned;
-mod search_timer;
-mod source_toucher;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use api::client::{Cluster, Request};
 use api::cluster::status::MEMBERS;
@@ -49,7 +44,6 @@ use sdk::handler::outputs::{OutputFile, OutputStream};
 
 use self::absences::{ABSENCE_MAX, Absences};
 use self::destination::Destination;
-use self::search_timer::SearchTimer;
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, reconnecting};
 
@@ -63,10 +57,9 @@ pub(crate) struct OutputFetcher {
     absent: RefCell<Absences>,
     /// The directory that receives the returned files.
     destination: Arc<Mutex<Destination>>,
-    /// After files were returned, the destination looks for sent files that the user has edited meanwhile, and touches
-    /// them so that `make` notices the edits. It may postpone that search, and this timer then starts it. The timer is
-    /// created when the first returned files arrive.
-    search_timer: OnceCell<SearchTimer>,
+    /// The time at which this reader was created. No command counts as submitted later, whatever the cluster's clock
+    /// says.
+    created: SystemTime,
 }
 
 /// The reason why an output has not arrived whole.
@@ -96,7 +89,7 @@ impl OutputFetcher {
             outage_max,
             absent: RefCell::default(),
             destination,
-            search_timer: OnceCell::new(),
+            created: SystemTime::now(),
         }
     }
 
@@ -298,11 +291,6 @@ impl From<OutputError> for Diagnostic {
         }
     }
 }
-
-/// Maximum number of returned files that each table in the child modules remembers, because a `tenure map` may be
-/// endless. If several input lines return a file with the same name, the last line's file normally wins. Beyond this
-/// limit, the file that arrives last wins.
-const NAMES_MAX: usize = 500_000;
 
 const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beginning";
 

@@ -3,10 +3,6 @@
 //! The files arrive as one tar archive. `fetch_returned` downloads it into a temporary file. A thread then unpacks it
 //! into a temporary *staging* directory, and the `Destination` moves the files to their places.
 //!
-//! In `tenure map`, each input line has its own command, and several commands may return a file with the same name. The
-//! parameter `line` is the number of that input line, or 0 for a single task. The `Destination` remembers which archive
-//! each file has come from, and keeps the version with the greatest *rank* (see `origin_of`).
-//!
 //! # Invariants
 //!
 //! * No file is replaced before the whole archive has arrived and its hash was checked.
@@ -19,6 +15,7 @@ use std::io::{self, Read, Seek as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
@@ -27,8 +24,7 @@ use sdk::handler::outputs::OutputStream;
 use sdk::handler::tarball::Staging;
 use tokio::task::spawn_blocking;
 
-use super::destination::{Destination, FileOrigin};
-use super::search_timer::SearchTimer;
+use super::destination::{Clash, FileOrigin};
 use super::{CommandOutput, OutputError, OutputFetcher, Sink};
 use crate::tasks::sending::shown;
 
@@ -47,23 +43,12 @@ struct StopOnDrop(Arc<Unpacking>);
 struct Stoppable<'a>(File, &'a AtomicBool);
 
 impl OutputFetcher {
-    /// Records which returned files are written, so that later runs for the same job need not fetch them again. `job`
-    /// is a string that identifies the job.
-    pub(crate) fn keep_receipts(&self, job: String) {
-        self.destination.lock().keep_receipts(job);
-    }
-
-    /// Returns true if [`OutputFetcher::fetch_returned`] would have to download the files of a command.
-    pub(crate) async fn lacks_returned(&self, command: &CommandOutput, line: u64) -> bool {
-        let Some(origin) = origin_of(command, line) else { return false };
-        let destination = self.destination.clone();
-        spawn_blocking(move || !destination.lock().is_complete(&origin)).await.unwrap_or(true)
-    }
-
-    /// Writes the files that a command has returned into the current directory. Of two commands that return the same
-    /// name, the one with the greater `line` wins. Single tasks have the line 0, and the newer task wins.
+    /// Writes the files that a command has returned into the current directory. `line` is the number of its input line,
+    /// or 0 for a single task. It is an error if another command has returned one of the names with different content.
     pub(crate) async fn fetch_returned(&self, command: &CommandOutput, line: u64) -> Result<(), OutputError> {
-        let Some(origin) = origin_of(command, line) else { return Ok(()) };
+        if !command.has_returned_files() {
+            return Ok(());
+        }
         let failed = |error: io::Error| {
             let task = &command.task;
             let why = format!("cannot write the files that {task} has returned: {error}");
@@ -72,38 +57,39 @@ impl OutputFetcher {
                  fetches them into the current directory"
             ))
         };
-        // Skip the download if this archive has already been written, for example by an earlier run for the same job.
-        let (destination, origin_copy) = (self.destination.clone(), origin.clone());
-        if spawn_blocking(move || destination.lock().has(&origin_copy)).await.unwrap_or(false) {
-            return Ok(());
-        }
 
         // Download the archive.
         let mut archive = temporary_file().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
         self.copy_to_draft(command, OutputStream::Returned, sink).await?;
 
-        // The destination searches for sent files that were edited while the command ran, so that `make` still notices
-        // these edits. It may postpone that search, and the timer starts it even if no further archive arrives.
-        self.search_timer.get_or_init(|| SearchTimer::start(self.destination.clone()));
+        // Without a date, every local file counts as changed.
+        let submitted = command.submitted.map_or(SystemTime::UNIX_EPOCH, |time| time.min(self.created));
+        let origin = match parse::task(&command.task) {
+            Ok(task) if line == 0 => FileOrigin::Task(task),
+            _ => FileOrigin::Line(line),
+        };
 
         // Unpack the archive on another thread. If this future is dropped, `_stop` stops that thread.
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
-        let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;
-        unpacked.unwrap_or_else(|error| Err(error.into())).map_err(failed).map_err(OutputError::Incomplete)
+        let commit = move |staging: &Staging| destination.lock().commit(staging, origin, submitted);
+        let unpacked = spawn_blocking(move || unpacking.run(archive, commit)).await;
+        let clash =
+            unpacked.unwrap_or_else(|error| Err(error.into())).map_err(failed).map_err(OutputError::Incomplete)?;
+        clash.map_or(Ok(()), |clash| Err(OutputError::Incomplete(clash_error(&command.task, &clash))))
     }
 }
 
 impl Unpacking {
-    fn run(&self, mut archive: File, origin: &FileOrigin, destination: &Mutex<Destination>) -> io::Result<()> {
+    fn run<T>(&self, mut archive: File, commit: impl FnOnce(&Staging) -> io::Result<T>) -> io::Result<T> {
         let _staging = self.is_staging.lock();
         check_running(&self.is_stopped)?;
         archive.rewind()?;
         let staging = Staging::fill(Stoppable(archive, &self.is_stopped), Path::new(ROOT))?;
-        destination.lock().commit(&staging, origin)?;
+        let committed = commit(&staging)?;
         staging.sync_names();
-        Ok(())
+        Ok(committed)
     }
 }
 
@@ -120,17 +106,17 @@ impl Read for Stoppable<'_> {
     }
 }
 
-/// Identifies the archive of a command. Its rank is the input line, or else the number of the task. `series` is the
-/// command's schedule or job. Returns `None` if the command has returned no files.
-fn origin_of(command: &CommandOutput, line: u64) -> Option<FileOrigin> {
-    let file = command.files.returned_file.as_ref()?;
-    let rank = if line == 0 { parse::task(&command.task).map_or(0, |id| id.0) } else { line };
-    Some(FileOrigin {
-        line,
-        rank,
-        archive: format!("{}/{:.16}", command.task, file.sha256),
-        series: command.series.clone(),
-    })
+fn clash_error(task: &str, Clash { names, other }: &Clash) -> Diagnostic {
+    let (_, names) = names.summary("file").expect("a clash has a name");
+    let (other, way_out) = match other {
+        FileOrigin::Line(line) => {
+            (format!("line {line}"), "give each line its own name with a placeholder such as {/}")
+        }
+        FileOrigin::Task(task) => (task.to_string(), "fetch each task into its own directory"),
+    };
+    // `map` shows only the message.
+    let why = format!("{task} and {other} return different contents under one name, so {task} has not written {names}");
+    Diagnostic::new(Code::TaskFailed, format!("{why}; {way_out}"))
 }
 
 /// Creates the file that receives an archive.

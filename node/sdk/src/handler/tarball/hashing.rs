@@ -45,8 +45,7 @@ impl<W: Write> Write for HashingWriter<W> {
 }
 
 /// Returns the hash of a file's content, or `None` if it is not a regular file or cannot be read.
-#[must_use]
-pub fn sha256_of(path: &Path) -> Option<[u8; 32]> {
+pub(crate) fn sha256_of(path: &Path) -> Option<[u8; 32]> {
     if !path.is_file() {
         return None;
     }

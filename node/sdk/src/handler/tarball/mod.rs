@@ -30,10 +30,11 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
-pub use self::hashing::{HashingWriter, sha256_of, short_hash};
+pub(crate) use self::hashing::sha256_of;
+pub use self::hashing::{HashingWriter, short_hash};
 pub use self::pack::{ListedEntry, PackList};
-pub use self::sent_tree::{ChangedFile, SentTree};
-pub use self::staging::{SentVersion, StagedFile, Staging};
+pub use self::sent_tree::SentTree;
+pub use self::staging::{StagedFile, Staging};
 pub(crate) use self::unpack::{Label, Unpacked, Unpacker};
 
 /// Returns a path without `.` components, or `None` if it is absolute or contains `..`.
@@ -49,24 +50,12 @@ fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 /// Returns the modification time of a file, in nanoseconds since 1970. An earlier time becomes zero.
-#[must_use]
-pub fn modified_ns(file: &Metadata) -> u64 {
+fn modified_ns(file: &Metadata) -> u64 {
     nanoseconds(file.mtime(), file.mtime_nsec())
 }
 
 fn nanoseconds(seconds: i64, fraction: i64) -> u64 {
     u64::try_from(seconds).map_or(0, |seconds| seconds.saturating_mul(SECOND_NS).saturating_add(fraction as u64))
-}
-
-/// Sets the modification time of a file to just after `earlier_ns`, a timestamp from the same file system, and returns
-/// the new time. Both are in nanoseconds since 1970.
-///
-/// # Errors
-///
-/// If the time cannot be set, for example because the file belongs to another user.
-pub fn touch_after(path: &Path, earlier_ns: u64) -> io::Result<u64> {
-    let time_ns = earlier_ns.saturating_add(resolution_ns(earlier_ns));
-    set_modified(path, time_ns).map(|()| time_ns)
 }
 
 /// Sets the modification time of a file, which need not be readable.

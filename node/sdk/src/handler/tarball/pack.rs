@@ -112,9 +112,9 @@ impl PackList {
         self.entries.iter().any(|entry| entry.bytes.is_some())
     }
 
-    /// Returns the name, the length and the modification time of each entry. A directory has no length.
-    pub(super) fn into_entries(self) -> impl Iterator<Item = (PathBuf, Option<u64>, u64)> {
-        self.entries.into_iter().map(|entry| (entry.name, entry.bytes, entry.modified_ns))
+    /// Returns the name, the length and the modification time of each file.
+    pub(super) fn into_files(self) -> impl Iterator<Item = (PathBuf, u64, u64)> {
+        self.entries.into_iter().filter_map(|entry| Some((entry.name, entry.bytes?, entry.modified_ns)))
     }
 
     /// Returns the facts with which [`PackList::restore`] can repeat this list in the same process.

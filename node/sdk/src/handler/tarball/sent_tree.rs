@@ -3,12 +3,11 @@
 //!
 //! Suppose that a user sends `src` with a long command, and edits `src/main.c` while it runs. When the client fetches
 //! the returned files, it can tell that they were made from an older source. A *tree* is one sent file or directory.
-//! It is described by one *stamp* for each file and directory in it, which is a hash of that entry's path and state.
+//! It is described by one *stamp* for each file in it, which is a hash of that file's path and state.
 //!
 //! The list is JSON after the end of the archive, where tar does not read.
 
-use std::collections::HashMap;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -23,94 +22,38 @@ use crate::handler::word::Word;
 pub struct SentTree {
     /// Its path on the client. The path of `.` is empty.
     path: Word,
-    /// The sorted stamps of its files and directories.
+    /// The sorted stamps of its files.
     stamps: Vec<Stamp>,
 }
 
-/// A local file that was edited or added after its tree was sent, or a directory that has lost an entry since then.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub struct ChangedFile {
-    /// Its modification time, in nanoseconds since 1970.
-    pub modified_ns: u64,
-    /// Its path on the client.
-    pub path: PathBuf,
-    /// The closest directory above it that was sent, if the tree was sent without a file of this name.
-    pub added_to: Option<PathBuf>,
-}
-
 /// The state of a file. The upper 32 bits are a hash of its path. The lower 32 bits are a hash of its path, its length
-/// and its modification time. For a directory, they are a hash of its path and the number of its entries.
+/// and its modification time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Stamp(u64);
 
 impl SentTree {
-    /// Describes a tree by the name within it, the length and the modification time of each file, and by the name of
-    /// each directory.
-    pub(super) fn new<'a>(
-        path: Word,
-        files: impl Iterator<Item = (&'a Path, u64, u64)>,
-        directories: impl Iterator<Item = &'a Path>,
-    ) -> Self {
-        let (top, files, directories) = (Path::new(&path.0), Vec::from_iter(files), Vec::from_iter(directories));
-        let counts = count_by_parent(files.iter().map(|file| file.0).chain(directories.iter().copied()));
-        let mut stamps =
-            Vec::from_iter(files.into_iter().map(|(name, bytes, time)| Stamp::new(&top.join(name), bytes, time)));
-        for name in directories {
-            stamps.push(Stamp::of_directory(&top.join(name), counts.get(name).copied().unwrap_or_default()));
-        }
+    /// Describes a tree by the name within it, the length and the modification time of each file.
+    pub(super) fn new<'a>(path: Word, files: impl Iterator<Item = (&'a Path, u64, u64)>) -> Self {
+        let top = Path::new(&path.0);
+        let mut stamps = Vec::from_iter(files.map(|(name, bytes, time)| Stamp::new(&top.join(name), bytes, time)));
         stamps.sort_unstable();
         Self { path, stamps }
     }
 
-    /// Returns its path on the client. The path comes from a node, and may lead outside the client's directory.
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        Path::new(&self.path.0)
-    }
-
-    /// Returns its files that have been edited or added since it was sent, and its directories that have lost an entry.
-    /// `root` is the client's directory.
-    ///
-    /// Additions and removals count only if another file is unchanged. Otherwise this may be an unrelated directory, as
-    /// when the results of `--send .` are fetched somewhere else.
+    /// Returns its files whose length or modification time differs from the sent one. `root` is the client's directory.
     ///
     /// # Errors
     ///
-    /// If the tree exists, and cannot be listed.
-    pub fn changed_files(&self, root: &Path) -> io::Result<Vec<ChangedFile>> {
-        let mut listing = PackList::new(u64::MAX);
-        match listing.add(&root.join(self.path()), self.path()) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
-            listed => listed?,
-        }
-        let entries = Vec::from_iter(listing.into_entries());
-        let counts = count_by_parent(entries.iter().map(|entry| entry.0.as_path()).filter(|path| self.has_name(path)));
-        let (mut edited, mut added_or_shrunk, mut is_same_tree) = (Vec::new(), Vec::new(), false);
-        // `bytes` is `None` for a directory. An entry is unchanged if its stamp was sent, changed if only its path was
-        // sent, and added otherwise.
-        for (path, bytes, modified_ns) in &entries {
-            let stamp = match bytes {
-                Some(bytes) => Stamp::new(path, *bytes, *modified_ns),
-                None => Stamp::of_directory(path, counts.get(path.as_path()).copied().unwrap_or_default()),
-            };
-            let changed = |added_to| ChangedFile { modified_ns: *modified_ns, path: path.clone(), added_to };
-            if self.stamps.binary_search(&stamp).is_ok() {
-                is_same_tree |= bytes.is_some();
-            } else if self.has_name(path) {
-                let list = if bytes.is_some() { &mut edited } else { &mut added_or_shrunk };
-                list.push(changed(None));
-            } else if bytes.is_some() {
-                let directory = path.ancestors().find(|above| self.has_name(above)).unwrap_or(self.path());
-                added_or_shrunk.push(changed(Some(directory.to_owned())));
-            }
-        }
-        Ok(if is_same_tree { [added_or_shrunk, edited].concat() } else { edited })
-    }
-
-    /// Returns true if this tree was sent with a file or a directory that has this path on the client.
-    fn has_name(&self, path: &Path) -> bool {
-        self.stamps.binary_search_by_key(&Stamp::new(path, 0, 0).path_hash(), |sent| sent.path_hash()).is_ok()
+    /// If the tree cannot be listed.
+    pub fn edited_files(&self, root: &Path) -> io::Result<Vec<PathBuf>> {
+        let (top, mut listing) = (Path::new(&self.path.0), PackList::new(u64::MAX));
+        listing.add(&root.join(top), top)?;
+        let is_edited = |stamp: Stamp| {
+            let was_sent = self.stamps.binary_search_by_key(&stamp.path_hash(), |sent| sent.path_hash()).is_ok();
+            was_sent && self.stamps.binary_search(&stamp).is_err()
+        };
+        let edited = listing.into_files().filter(|(path, bytes, time)| is_edited(Stamp::new(path, *bytes, *time)));
+        Ok(edited.map(|(path, ..)| path).collect())
     }
 }
 
@@ -121,22 +64,9 @@ impl Stamp {
         Self((short_hash(name.finalize().into()) << 32) | (short_hash(state.finalize().into()) >> 32))
     }
 
-    fn of_directory(path: &Path, entries: u64) -> Self {
-        Self::new(path, entries, u64::MAX)
-    }
-
     fn path_hash(self) -> u64 {
         self.0 >> 32
     }
-}
-
-/// Returns the number of these paths that each directory contains directly.
-fn count_by_parent<'a>(paths: impl Iterator<Item = &'a Path>) -> HashMap<&'a Path, u64> {
-    let mut counts = HashMap::<&Path, u64>::new();
-    for parent in paths.filter_map(Path::parent) {
-        *counts.entry(parent).or_default() += 1;
-    }
-    counts
 }
 
 /// Returns the blocks that follow the end of an archive.

@@ -16,7 +16,7 @@
 //! gets the local file's permissions instead, adjusted to the mask (`replacement_mode`).
 //!
 //! **Local edits.** The user may edit files while the command runs, and the caller deals with that. It uses
-//! `sent_version` to tell whether a local file is still the one that was sent, and `back_up` to save one that is not.
+//! `has_changed_since` to find a local file that must not be lost, and `back_up` to save it.
 //! With `sent_trees` it finds the inputs that have changed since they were sent.
 //!
 //! # Invariants
@@ -32,19 +32,18 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use platform::files::{copy_access, sync_directory};
-use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::entries::{self, EntryContent, TarEntry, outside_error};
-use super::hashing::{HashingWriter, sha256_of};
+use super::hashing::{HashingWriter, sha256_of, short_hash};
 use super::note::EntryNote;
 use super::sent_tree::{self, SentTree};
 use super::{
-    BACKUPS, EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, is_restricted, modified_ns, resolution_ns,
-    set_modified, with_path,
+    BACKUPS, EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, is_restricted, modified_ns, nanoseconds,
+    resolution_ns, set_modified, with_path,
 };
 
 /// The content of an archive, in a hidden directory below its destination. That directory is removed when this is
@@ -77,19 +76,6 @@ pub struct StagedFile {
     /// The most permissions that it may get.
     mask: u32,
     note: Option<EntryNote>,
-}
-
-/// The version of a returned file that its command had received.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum SentVersion {
-    /// The archive does not say, because release 0.10.0 has stored it.
-    Unknown,
-    /// The command has created the file.
-    NotSent,
-    /// The short hash of the content that was sent.
-    Content(u64),
 }
 
 /// A directory of an archive.
@@ -158,12 +144,6 @@ impl Staging {
         &self.trees
     }
 
-    /// Returns the time at which the files have arrived, in nanoseconds since 1970.
-    #[must_use]
-    pub fn arrival_ns(&self) -> u64 {
-        self.arrival_ns
-    }
-
     /// Keeps the local file that a returned one is about to replace. Returns the name of the backup.
     ///
     /// # Errors
@@ -190,11 +170,31 @@ impl Staging {
         Ok(name)
     }
 
-    /// Returns true if a file would replace one with other content.
+    /// Returns true if the local file with this name has the content of the returned one.
     #[must_use]
-    pub fn would_change(&self, file: &StagedFile) -> bool {
+    pub fn has_same_content(&self, file: &StagedFile) -> bool {
         let path = self.root.join(&file.name);
-        fs::metadata(&path).is_ok_and(|old| old.len() != file.bytes || sha256_of(&path) != Some(file.sha256))
+        fs::metadata(&path).is_ok_and(|local| local.len() == file.bytes) && sha256_of(&path) == Some(file.sha256)
+    }
+
+    /// Returns true if a local file has this name, and may have changed since its command was submitted.
+    ///
+    /// A file that the command has received is compared with that version, which needs no clock. For any other file,
+    /// the change time of its inode decides, because a modification time survives `mv` and `cp -p`. A symbolic link, or
+    /// a file behind one, always counts as changed: the command saw a copy, so it may have meant another file.
+    #[must_use]
+    pub fn has_changed_since(&self, file: &StagedFile, submitted: SystemTime) -> bool {
+        let path = self.root.join(&file.name);
+        let change_time = || path.symlink_metadata().ok().map(|local| nanoseconds(local.ctime(), local.ctime_nsec()));
+        let Some(changed_ns) = change_time() else { return false };
+        if file.name.ancestors().any(|name| !name.as_os_str().is_empty() && self.root.join(name).is_symlink()) {
+            return true;
+        }
+        match file.note.and_then(|note| note.sent) {
+            // The file may also change while it is hashed.
+            Some(sent) => sha256_of(&path).map(short_hash) != Some(sent) || change_time() != Some(changed_ns),
+            None => UNIX_EPOCH + Duration::from_nanos(changed_ns.saturating_add(resolution_ns(changed_ns))) > submitted,
+        }
     }
 
     /// Creates the directories, and moves these files to their places. Existing files and symbolic links are replaced,
@@ -328,12 +328,6 @@ impl NewTimes {
 }
 
 impl StagedFile {
-    /// Returns the version of the file that the command had received.
-    #[must_use]
-    pub fn sent_version(&self) -> SentVersion {
-        self.note.map_or(SentVersion::Unknown, |note| note.sent.map_or(SentVersion::NotSent, SentVersion::Content))
-    }
-
     /// Gives the draft the permissions of the file that it replaces. If the destination's directory has the setgid bit,
     /// the draft first gets that directory's group, as a file that was created there would.
     fn set_group_and_permissions(&self, destination: &Path, restricted: &mut BTreeSet<PathBuf>) -> io::Result<()> {

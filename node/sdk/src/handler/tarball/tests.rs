@@ -373,15 +373,7 @@ fn a_returned_archive_tells_which_files_have_changed_since_they_were_sent() {
     date("edited", sent - 2_000_000_000);
     date("added/file", sent - 4_000_000_000);
     let staging = Staging::fill(&archive[..], client.path()).unwrap();
-    let changed = || {
-        let files = staging.sent_trees()[0].changed_files(client.path()).unwrap();
-        Vec::from_iter(files.into_iter().map(|file| (file.path, file.added_to.is_some())))
-    };
-    assert_eq!(changed(), [(PathBuf::from("added/file"), true), (PathBuf::from("edited"), false)]);
-
-    // Without an unchanged file, the directory may be another one.
-    ["kept", "ahead"].iter().for_each(|name| fs::remove_file(client.path().join(name)).unwrap());
-    assert_eq!(changed(), [(PathBuf::from("edited"), false)]);
+    assert_eq!(staging.sent_trees()[0].edited_files(client.path()).unwrap(), [PathBuf::from("edited")]);
 }
 
 #[test]

@@ -182,12 +182,11 @@ impl<'a> Unpacker<'a> {
         Ok(Unpacked { trees, ..self.unpacked })
     }
 
-    /// Describes the files and directories at or below a name, which has this path on the client.
+    /// Describes the files at or below a name, which has this path on the client.
     fn sent_tree(&self, top: &Path, path: &Word) -> SentTree {
         let below = self.unpacked.files.range(top.to_owned()..);
         let files = below.map_while(|(name, file)| Some((name.strip_prefix(top).ok()?, file.bytes, file.modified_ns)));
-        let directories = self.directories.range(top.to_owned()..).map_while(|(name, _)| name.strip_prefix(top).ok());
-        SentTree::new(path.clone(), files, directories)
+        SentTree::new(path.clone(), files)
     }
 
     /// Removes the earlier version of a name. The empty name stands for `.`.

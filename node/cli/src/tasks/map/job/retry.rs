@@ -137,8 +137,6 @@ async fn retry_missing(
     total: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
     let outputs = OutputFetcher::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
-    // Receipts record which returned files were already written for this job, so that they need not be fetched again.
-    outputs.keep_receipts(job.identity());
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
         let (page, mut tasks) = (job.tasks(from, PAGE).await?, Vec::new());
@@ -175,10 +173,10 @@ pub(super) async fn missing<'a>(
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {
         let (output, line) = (CommandOutput::of(task), numbering::line_of(task).number);
-        // A saved result is enough, unless `job attach` would have to fetch the returned files.
+        // A saved result is enough, unless `job attach` has returned files to fetch.
         if let Some(directory) = directory
             && directory.has_result(line, &output).await
-            && !outputs.lacks_returned(&output, line).await
+            && !output.has_returned_files()
         {
             return (task, Ok(()));
         }
