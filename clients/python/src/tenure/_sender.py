@@ -34,7 +34,6 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, TypeVar
 
-from ._calls.results import read_result
 from ._ends import GROUP_MAX, Ends
 from ._fork import OwnFuture, process
 from ._http.parent import parent_header
@@ -42,6 +41,7 @@ from ._http.polling import OUTAGE_TIMEOUT
 from ._submission.hooks import tell_submitted
 from ._submission.unserved import Unserved
 from .attempts import Wait
+from .batch._outputs import Absences, whole_result
 from .errors import TaskFailed, TenureError, Unavailable
 from .submitted import Task
 from .tasks import TaskFunction
@@ -75,7 +75,7 @@ class TaskFuture(OwnFuture[T]):
 
     def read(self, view: Mapping[str, Any]) -> Any:
         """Return the result in the final status of the task."""
-        return read_result(self._function, view)
+        return whole_result(self._sender._ends.http, view, Absences(), self._function)
 
     def cancel(self) -> bool:
         if not self.done() and not super().running():

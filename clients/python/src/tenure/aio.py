@@ -184,7 +184,7 @@ class AsyncClient:
     ) -> Any:
         """Wait for a task and return its result, as :meth:`tenure.Client.result` does."""
         task = self.task(id, of=of)
-        return await task if timeout is None else task._result_of(await self._end(task, timeout))
+        return await (task if timeout is None else task._result_off_loop(await self._end(task, timeout)))
 
     async def status(self, task: Task | str) -> TaskStatus:
         """Return the state of a task and its history."""

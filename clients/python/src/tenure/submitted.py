@@ -34,7 +34,7 @@ from ._submission.replays import warnings_before_replay
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved
 from .attempts import Wait
-from .batch._outputs import pieces
+from .batch._outputs import Absences, pieces, report_of, whole_result
 from .errors import Conflict
 from .steps.views import Step, step_of
 from .tasks import Call, TaskFunction
@@ -235,7 +235,7 @@ class Task(Generic[R_co]):
             return await self
         with Wait(self.id):
             [view] = [step async for step in each_in_own_thread(self._end(timeout)) if step is not PENDING]
-        result: R_co = self._result_of(view)
+        result: R_co = await self._result_off_loop(view)
         return result
 
     def stdout(self, timeout: float | None = None) -> Iterator[bytes]:
@@ -277,7 +277,11 @@ class Task(Generic[R_co]):
     def _result_of(self, view: Mapping[str, Any]) -> Any:
         """Return the result in a final status, without the envelope of a framework."""
         check_kind(view, self._of.kind if self._of else None)
-        return read_result(self._function, view)
+        return whole_result(self._http, view, Absences()) if report_of(view) else read_result(self._function, view)
+
+    async def _result_off_loop(self, view: Mapping[str, Any]) -> Any:
+        """Return the same as ``_result_of``, which may have to download the output of a command."""
+        return await asyncio.to_thread(self._result_of, view) if report_of(view) else self._result_of(view)
 
     def _warn_in_loop(self, coroutine: str) -> None:
         if self._is_for_async and asyncio._get_running_loop() is not None:

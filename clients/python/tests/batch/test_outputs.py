@@ -22,6 +22,10 @@ class Outputs(RealCluster):
         read = list(long.stdout(60))
         assert b"".join(read) == subprocess.check_output(["seq", "500000"])
         assert max(map(len, read)) <= PIECE and not list(long.stderr())
+        with tenure.Executor(client=self.client) as executor:
+            future = executor.submit("exec", {"command": ["seq", "500000"]})
+            for result in (long.result(60), asyncio.run(long.result_async(60)), future.result(60)):
+                assert result["stdout"].encode() == b"".join(read)
         failed = self.client.submit(shell(r"printf '\377'; echo no >&2; exit 1"), retries=0)
 
         async def main() -> None:

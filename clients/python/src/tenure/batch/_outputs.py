@@ -112,7 +112,7 @@ def _piece(http: Transport, path: str) -> bytes:
 def report_of(view: Mapping[str, Any]) -> dict[str, Any]:
     """Return the JSON result of a command, which names its output files. For another task, return an empty dict."""
     try:
-        report = json.loads(decoded(view, "output")) if view["kind"] == "exec" else None
+        report = json.loads(decoded(view, "output")) if view.get("kind") == "exec" else None
     except ValueError:
         return {}
     return report if isinstance(report, dict) else {}
