@@ -70,7 +70,7 @@ fn a_draining_kind_accepts_no_new_tasks_and_finishes_the_others() {
 
 #[test]
 fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
-    let mut world = World::at(Version::V3);
+    let mut world = World::new();
     let (timing, task) = (Timing::Every(Duration::from_secs(60)), TaskSpec::new("a", ""));
     let schedule = Box::new(Schedule {
         timing,
@@ -83,10 +83,10 @@ fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
     let operation = ScheduleOperation::Set { name: name.clone(), schedule, next: first };
     assert_eq!(world.client(Operation::Schedule(operation)), Answer::Ok);
     order(&mut world, drain("a"));
-    let run = world.client(Operation::Schedule(ScheduleOperation::Run(name.clone())));
+    let run = world.client(Operation::Schedule(ScheduleOperation::Run(name)));
     assert!(matches!(run, Answer::Refused(Refused::Invalid(_))), "{run:?}");
-    let tick = ScheduleOperation::Tick { name, expected: first, ticks: vec![first], next };
-    assert_eq!(world.client(Operation::Schedule(tick)), Answer::Submitted(Vec::new()));
+    world.apply(Command::Date(first));
+    world.apply(Command::Ticks(world.state.due_dates(first, |_, _, _| None)));
     let schedule = schedule_in(&world.state, "s").unwrap();
     assert_eq!((schedule.skipped, schedule.next), (1, next));
 }

@@ -82,16 +82,16 @@ fn a_task_starts_when_its_time_has_come_and_not_earlier() {
 
 #[test]
 fn a_date_is_kept_although_the_clock_of_the_cluster_stood_still() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::with_worker();
     let tomorrow = UnixTime(DATE.0 + 24 * 3_600_000);
     let task = planned(&mut world, TaskPlan { start: Some(When::At(tomorrow)), ..TaskPlan::default() });
     pass(&mut world, SECOND);
     assert!(!is_ready(&world, task), "nobody has told the date");
-    world.client(Operation::SetDate(DATE));
+    world.apply(Command::Date(DATE));
     pass(&mut world, SECOND);
     assert!(!is_ready(&world, task));
     // The whole cluster was off for a day.
-    world.client(Operation::SetDate(tomorrow));
+    world.apply(Command::Date(tomorrow));
     pass(&mut world, Duration::ZERO);
     assert!(is_ready(&world, task));
 }
@@ -172,12 +172,14 @@ fn a_task_that_needs_results_fails_if_there_is_none_and_so_do_those_behind_it() 
 
 #[test]
 fn ended_and_forgotten_tasks_hold_nothing_back() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::with_worker();
     let task = world.submit(TaskSpec { keep: Duration::ZERO, ..TaskSpec::new("a", "") });
     run(&mut world, task, done("out"));
     let follower = after(&mut world, &[task], false);
     world.expire();
     assert!(is_ready(&world, follower));
+    // The record stays while a task depends on it.
+    run(&mut world, follower, done("out"));
     pass(&mut world, bounds::MIN_KEEP);
     assert_eq!(world.state.task_state(task), None);
     let late = after(&mut world, &[task], true);
@@ -301,8 +303,8 @@ fn one_step_ends_fewer_tasks_if_each_waits_for_many() {
 
 #[test]
 fn a_new_node_continues_with_the_plans_of_a_snapshot() {
-    let mut world = World::with_worker_at(Version::V3);
-    world.client(Operation::SetDate(DATE));
+    let mut world = World::with_worker();
+    world.apply(Command::Date(DATE));
     let first = world.submit(TaskSpec::new("a", ""));
     let start = Some(When::At(UnixTime(DATE.0 + 1_000)));
     let follower = planned(&mut world, TaskPlan { start, after: [first].into(), ..TaskPlan::default() });

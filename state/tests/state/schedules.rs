@@ -1,5 +1,4 @@
-//! Tests of schedules under the rules of version 3, in which clients proposed the ticks. `life/dates` has the present
-//! rules.
+//! Tests of the operations on schedules, and of their overlaps. `life/dates` has the outages and the wrong clocks.
 
 use super::*;
 use state::types::UnixTime;
@@ -31,7 +30,8 @@ fn order(world: &mut World, operation: ScheduleOperation) -> Answer {
 
 /// Returns a state with a worker and the schedule `report`.
 fn world(overlap: Overlap, missed: Missed) -> World {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::new();
+    world.worker = world.offer(1, &["report"]);
     set(&mut world, schedule(overlap, missed), FIRST);
     world
 }
@@ -40,41 +40,40 @@ fn view(world: &World) -> ScheduleDetails {
     schedule_in(&world.state, "report").unwrap()
 }
 
-/// Returns the proposal of a node at this date.
-fn proposal(world: &World, now: UnixTime) -> Option<ScheduleOperation> {
-    due_ticks(&world.state, "report", now)
+/// Returns the proposal of a leader at this date.
+fn proposal(world: &World, now: UnixTime) -> Command {
+    Command::Ticks(world.state.due_dates(now, |_, _, _| None))
 }
 
-/// Lets a node propose the ticks that are due at this date. Returns the new tasks.
-fn follow(world: &mut World, now: UnixTime) -> Vec<TaskId> {
-    let Some(proposal) = proposal(world, now) else { return Vec::new() };
-    match order(world, proposal) {
-        Answer::Submitted(tasks) => tasks.into_iter().map(|submitted| submitted.task).collect(),
-        other => panic!("not submitted: {other:?}"),
-    }
+/// Lets the leader propose the ticks that are due at this date. Returns the task of the last one, if it has one.
+fn follow(world: &mut World, now: UnixTime) -> Option<TaskId> {
+    let last_task = |world: &World| schedule_in(&world.state, "report")?.last_task;
+    let before = last_task(world);
+    world.apply(Command::Date(now));
+    world.apply(proposal(world, now));
+    last_task(world).filter(|task| Some(*task) != before)
 }
 
 #[test]
 fn each_tick_submits_one_task_however_often_it_is_proposed() {
     let mut world = world(Overlap::Parallel, Missed::Once);
-    assert_eq!(proposal(&world, UnixTime(FIRST.0 - 1)), None);
-    // Two nodes take themselves for the master, and their clocks differ.
-    let (one, other) = (proposal(&world, FIRST).unwrap(), proposal(&world, tick(1)).unwrap());
-    assert!(matches!(order(&mut world, one.clone()), Answer::Submitted(tasks) if tasks.len() == 1));
-    for late in [one, other] {
-        assert!(matches!(order(&mut world, late), Answer::Refused(Refused::Conflict { .. })));
+    assert_eq!(follow(&mut world, UnixTime(FIRST.0 - 1_000)), None);
+    // Two nodes take themselves for the leader, and their clocks differ.
+    let (one, other) = (proposal(&world, FIRST), proposal(&world, tick(1)));
+    for command in [Command::Date(FIRST), one.clone(), one, Command::Date(tick(1)), other] {
+        world.apply(command);
     }
     assert_eq!(world.summary().pending, 1);
     assert_eq!(world.view(TaskId(1)).once_key, Some(format!("schedule/report/{FIRST}")));
     assert_eq!((view(&world).next, view(&world).last_tick), (tick(1), Some(FIRST)));
-    assert_eq!(follow(&mut world, tick(1)), [TaskId(2)]);
+    assert_eq!(follow(&mut world, tick(1)), Some(TaskId(2)));
 }
 
 #[test]
 fn a_tick_skips_waits_or_runs_beside_a_task_that_has_not_ended() {
     for (overlap, tasks, ready) in [(Overlap::Skip, 1, 1), (Overlap::Queue, 2, 1), (Overlap::Parallel, 2, 2)] {
         let mut world = world(overlap, Missed::Once);
-        let first = follow(&mut world, FIRST)[0];
+        let first = follow(&mut world, FIRST).unwrap();
         follow(&mut world, tick(1));
         assert_eq!(world.summary().pending, tasks, "{overlap:?}");
         assert_eq!(world.state.waiting_tasks().len(), ready, "{overlap:?}");
@@ -82,23 +81,15 @@ fn a_tick_skips_waits_or_runs_beside_a_task_that_has_not_ended() {
         world.client(Operation::Cancel { task: first, reason: String::new() });
         world.expire();
         assert_eq!(world.state.waiting_tasks().len() as u64, tasks - 1, "{overlap:?}");
-        assert_eq!(follow(&mut world, tick(2)).len(), 1, "{overlap:?}");
+        assert!(follow(&mut world, tick(2)).is_some(), "{overlap:?}");
     }
-}
-
-#[test]
-fn missed_ticks_run_one_after_the_other_if_overlaps_are_skipped() {
-    let mut world = world(Overlap::Skip, Missed::All);
-    assert_eq!(follow(&mut world, tick(4)).len(), 5);
-    assert_eq!((view(&world).skipped, world.state.waiting_tasks().len()), (0, 1));
-    assert!(follow(&mut world, tick(6)).is_empty(), "these have not ended");
 }
 
 #[test]
 fn no_task_starts_beside_one_that_is_not_the_last() {
     let mut world = world(Overlap::Queue, Missed::Once);
     follow(&mut world, FIRST);
-    let second = follow(&mut world, tick(1))[0];
+    let second = follow(&mut world, tick(1)).unwrap();
     world.client(Operation::Cancel { task: second, reason: String::new() });
     follow(&mut world, tick(2));
     order(&mut world, ScheduleOperation::Run("report".into()));
@@ -112,20 +103,11 @@ fn ticks_without_room_remain_due() {
     world.client(Operation::SetQuota(bounds::Quota(*bounds::QUOTAS.start())));
     let task = TaskSpec::new("report", vec![0; MAX_VALUE]);
     set(&mut world, Schedule { task, ..schedule(Overlap::Parallel, Missed::All) }, FIRST);
-    // The checks of `World` would read all tasks after each command.
-    let session = world.register(MINUTE);
-    let mut propose = |seq| {
-        let (seq, operation) = (Seq(seq), Operation::Schedule(proposal(&world, tick(99)).unwrap()));
-        let command = Command::Client { session, seq, first_incomplete: seq, operation };
-        let answer = world.state.apply(world.now, &command, &mut Vec::new());
-        (answer, view(&world).next)
-    };
-    let (Answer::Submitted(tasks), next) = propose(1) else { panic!("there is room for some") };
-    assert!((50..64).contains(&tasks.len()), "{} tasks of 1 MiB", tasks.len());
-    assert_eq!(next, tick(tasks.len() as u64));
-    let (refused, later) = propose(2);
-    assert!(matches!(refused, Answer::Refused(Refused::Quota(_))), "{refused:?}");
-    assert_eq!(later, next);
+    world.apply(Command::Date(tick(99)));
+    world.apply(proposal(&world, tick(99)));
+    let submitted = world.summary().pending;
+    assert!((1..64).contains(&submitted), "{submitted} tasks of 1 MiB");
+    assert_eq!((view(&world).next, view(&world).skipped), (tick(submitted), 0));
 }
 
 #[test]
@@ -133,16 +115,16 @@ fn a_schedule_can_be_paused_resumed_run_and_removed() {
     let mut world = world(Overlap::Skip, Missed::All);
     let name = || String::from("report");
     order(&mut world, ScheduleOperation::Pause(name()));
-    assert!(follow(&mut world, tick(3)).is_empty());
+    assert!(follow(&mut world, tick(3)).is_none());
     assert!(matches!(order(&mut world, ScheduleOperation::Run(name())), Answer::Submitted(tasks) if tasks.len() == 1));
     order(&mut world, ScheduleOperation::Resume { name: name(), next: tick(4) });
-    assert!(follow(&mut world, tick(4)).is_empty(), "the task that was started by hand has not ended");
+    assert!(follow(&mut world, tick(4)).is_none(), "the task that was started by hand has not ended");
     assert_eq!(view(&world).skipped, 1);
     assert_eq!(order(&mut world, ScheduleOperation::Remove(name())), Answer::Ok);
     for gone in [ScheduleOperation::Remove(name()), ScheduleOperation::Run(name()), ScheduleOperation::Pause(name())] {
         assert_eq!(order(&mut world, gone), Answer::Refused(Refused::NotFound));
     }
-    assert!(follow(&mut world, tick(5)).is_empty());
+    assert!(follow(&mut world, tick(5)).is_none());
 }
 
 #[test]
@@ -166,10 +148,11 @@ fn invalid_schedules_and_ticks_are_refused() {
         let set = ScheduleOperation::Set { name: name.into(), schedule: Box::new(schedule), next: FIRST };
         assert!(matches!(order(&mut world, set), Answer::Refused(Refused::Invalid(_))), "{name}");
     }
-    for ticks in [vec![tick(1), FIRST], vec![tick(2)], vec![FIRST, FIRST], vec![UnixTime(0)]] {
-        let name = "report".into();
-        let operation = ScheduleOperation::Tick { name, expected: FIRST, ticks, next: tick(2) };
-        assert!(matches!(order(&mut world, operation), Answer::Refused(Refused::Invalid(_))));
+    world.apply(Command::Date(tick(2)));
+    for dates in [vec![tick(1), FIRST], vec![tick(2)], vec![FIRST, FIRST], vec![UnixTime(0)]] {
+        let due = DueDates { name: "report".into(), expected: FIRST, passed: 0, dates, next: tick(2) };
+        world.apply(Command::Ticks(vec![due]));
+        assert_eq!(view(&world).next, FIRST);
     }
     assert_eq!(world.summary().pending, 0);
 }

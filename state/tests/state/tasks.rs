@@ -329,10 +329,11 @@ fn cancelled_tasks_are_counted_apart_as_long_as_they_are_kept() {
 
 #[test]
 fn an_attempt_out_of_time_has_failed() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::with_worker();
     let task = world.submit(TaskSpec { retries: 1, backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
     let fence = world.assign(task, 1);
     world.release(task, fence, ReleaseCause::TimedOut);
+    world.master(MasterCommand::Stopped { task, fence });
     let fence = world.assign(task, 2);
     world.release(task, fence, ReleaseCause::TimedOut);
     assert!(matches!(world.view(task).state, TaskState::Failed { ref message, .. } if message.contains("t1#2")));
@@ -353,9 +354,10 @@ fn an_attempt_handed_back_or_not_held_counts_against_nothing() {
 }
 
 #[test]
-fn a_task_that_kills_three_workers_is_not_given_to_a_fourth() {
-    let mut world = World::with_worker_at(Version::FIRST);
-    let (killer, neighbour) = (world.submit(TaskSpec::new("a", "")), world.submit(TaskSpec::new("b", "")));
+fn a_task_without_retries_that_kills_three_workers_is_not_given_to_a_fourth() {
+    let mut world = World::with_worker();
+    let killer = world.submit(TaskSpec { retries: 0, backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
+    let neighbour = world.submit(TaskSpec::new("b", ""));
     for number in 1..=bounds::MAX_DEATHS {
         let fence = world.assign(killer, number);
         if number == 1 {
@@ -463,7 +465,7 @@ fn the_input_of_a_task_that_is_done_makes_room_for_others() {
 }
 
 #[test]
-fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_over() {
+fn the_backlog_of_version_1_puts_submissions_off_until_tasks_have_ended_and_their_time_is_over() {
     let mut world = World::with_worker_at(Version::FIRST);
     let big = TaskSpec { keep: Duration::ZERO, ..TaskSpec::new("a", vec![0; MAX_VALUE]) };
     let mut tasks = Vec::new();

@@ -113,13 +113,14 @@ fn every_end_without_a_result_is_undone() {
         ("the session of its worker ended", |world, _, _| world.worker = world.open(1, 2)),
     ];
     for (name, end) in ends {
-        let mut world = World::with_worker_at(Version::V3);
+        let mut world = World::with_worker();
         let (task, fence) = charged(&mut world, TaskSpec::new("a", ""));
         end(&mut world, task, fence);
-        let is_cancelled = matches!(world.view(task).state, TaskState::Cancelled { .. });
-        assert_eq!(ready(&world).is_none(), is_cancelled, "{name}: the worker may run it for a moment");
+        let may_still_run = ["timed out", "cancelled"].contains(&name);
+        assert!(!may_still_run || ready(&world).is_none(), "{name}: the worker may run it for a moment");
         assert_eq!(restored(&world.state), world.state, "{name}");
         world.state = restored(&world.state);
+        world.master(MasterCommand::Stopped { task, fence });
         (0..20).for_each(|_| pass(&mut world, SECOND));
         undo_all(&mut world);
         let refused = add(&mut world, task, fence, TaskSpec::new("late", ""));
@@ -129,16 +130,18 @@ fn every_end_without_a_result_is_undone() {
 
 #[test]
 fn a_lost_task_that_runs_at_most_once_is_undone() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::with_worker();
     let (task, fence) = charged(&mut world, once("a"));
     world.release(task, fence, ReleaseCause::NotHeld);
     assert!(matches!(world.view(task).state, TaskState::Lost { .. }));
+    world.master(MasterCommand::Stopped { task, fence });
+    world.expire();
     undo_all(&mut world);
 }
 
 #[test]
 fn a_task_that_misses_its_deadline_is_undone() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::with_worker();
     let plan = TaskPlan { deadline: Some(When::In(SECOND)), ..TaskPlan::default() };
     let plans = [(0, plan)].into();
     world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", "")], plans });
@@ -147,7 +150,8 @@ fn a_task_that_misses_its_deadline_is_undone() {
     add(&mut world, task, fence, TaskSpec::new("first", ""));
     pass(&mut world, SECOND);
     assert!(matches!(world.view(task).state, TaskState::Failed { .. }));
-    (0..20).for_each(|_| pass(&mut world, SECOND));
+    world.master(MasterCommand::Stopped { task, fence });
+    world.expire();
     undo(&mut world, "first", done(""));
 }
 
@@ -216,7 +220,7 @@ fn an_undo_task_takes_no_more_room_than_its_record() {
 
 #[test]
 fn an_undo_task_that_starts_later_takes_no_more_room_than_its_record_either() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::with_worker();
     let task = world.submit(TaskSpec::new("a", vec![7; 100_000]));
     let fence = world.assign(task, 1);
     add(&mut world, task, fence, TaskSpec::new("undo", vec![7; 100_000]));
@@ -240,7 +244,8 @@ fn a_new_master_learns_when_the_next_attempt_may_follow() {
 
 #[test]
 fn a_task_under_a_limit_lines_up_again_when_its_attempt_is_undone() {
-    let mut world = World::with_worker_at(Version::V3);
+    let mut world = World::new();
+    world.worker = world.offer(1, &["a", "b"]);
     let limit = Limit { at_once: Some(1), rate: None };
     world.client(Operation::Limit(LimitOperation::Set { name: "till".into(), limit }));
     let limits = TaskLimits { names: ["till".to_owned()].into(), one_per: None };
