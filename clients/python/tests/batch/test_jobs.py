@@ -57,23 +57,26 @@ class Jobs(RealCluster):
         assert (strict.retry(), list(strict.results(60))) == (1, [1])
 
     def test_a_program_that_runs_again_resumes_its_job(self) -> None:
-        self.worker("--processes", "1")
         job = self.client.job("a/b c")
         for end, code, total in (("6", 9, 4), ("10", 0, 10), ("11", 0, 10)):
             program = self.python("-c", PROGRAM, end, env={**os.environ, "PYTHONHASHSEED": end})
             assert (program.wait(60), job.status().total) == (code, total), self.said()
         inputs = [{number, *"abcdef"} for number in range(10)]
-        with mock.patch("tenure.batch.jobs.PAGE", 3):
-            assert list(job.results(60)) == inputs
-            assert [task.number for task in job.tasks()] == list(range(1, 11))
-        with self.assertLogs("tenure") as logs:
-            self.client.job(job.name).add("same", inputs, close=True)
-        assert "had already ended (done)" in logs.output[0]
-        assert len(list(self.client.tasks())) == 10
-
         for other, options in ((inputs[::-1], {}), (inputs[:9], {}), (inputs * 2, {}), (inputs, {"retries": 9})):
             with self.assertRaises(tenure.Conflict):
                 self.client.job(job.name).add("same", other, close=True, max_running=1, **options)
+
+        self.worker("--processes", "1")
+        with mock.patch("tenure.batch.jobs.PAGE", 3):
+            assert list(job.results(60)) == inputs
+            assert [task.number for task in job.tasks()] == list(range(1, 11))
+        again = self.client.job(job.name)
+        for _ in range(2):
+            with self.assertRaises(tenure.Conflict) as raised:
+                again.add("same", inputs, close=True, max_running=1)
+            assert raised.exception.code == "ended"
+        assert list(again.results(60)) == inputs
+        assert len(list(self.client.tasks())) == 10
         [status] = self.client.jobs()
         assert (status.name, status.state, status.done, status.max_running) == (job.name, "done", 10, None)
 

@@ -169,7 +169,9 @@ class Hooks(unittest.TestCase):
             results += [task.result(60) for task in (*tasks, client.schedules.run("plan"))]
             assert results == ["я-7"] * 6
             assert ways == ["schedule", "on_failure", "job"] + ["task"] * 5
-            assert client.job("all").add(read, [0], close=True), "another request resumes the job"
+            for request in ("first", "another"):
+                request_id.set(request)
+                assert client.job("open").add(read, [0]), "another request resumes the job"
 
     def test_an_undo_task_has_its_first_headers(self) -> None:
         request_id, seen = example("orders")["request_id"], []

@@ -20,7 +20,6 @@ awaited, so that the cluster can detect a deadlock. That task is known only from
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -107,7 +106,8 @@ class Job:
         job, they apply once it has accepted the tasks. The remaining options are the same as for
         :meth:`tenure.Client.submit`, and must be identical in all calls for the job.
 
-        Raises :class:`Conflict` if the job has different tasks or options. You can repeat the call after any error.
+        Raises :class:`Conflict` if the job has different tasks or options, or with the code ``ended`` if an earlier
+        handle has closed it and it has finished. You can repeat the call after any other error.
         """
         check_options(options, AddOptions)
 
@@ -127,12 +127,11 @@ class Job:
 
         with self._adding:
             # The first call opens the job. A later call must agree with it.
-            opened = None
             if self._signature is None:
                 # The cluster reserves quota from the size of the first tasks. They are taken out of the iterator, and
                 # put back in front of it below.
                 sample, total = uploads.sample_of(tasks, options)
-                opened = self._open(signature, {"settings": settings["set"], **dependencies}, sample, total)
+                self._open(signature, {"settings": settings["set"], **dependencies}, sample, total)
                 tasks, self._dependencies = chain(sample, tasks), dependencies
             elif signature != self._signature:
                 raise ValueError(f"all tasks of the job `{self.name}` need the options of its first `add`")
@@ -148,8 +147,6 @@ class Job:
                 self._post("settings", settings)
             if closes:
                 self._post("close", {"total": numbers.stop - 1})
-            if opened and opened.has_ended:
-                logging.getLogger("tenure").warning(HAD_ENDED, self.name, opened.state)
             self._added += len(numbers)
             return numbers
 
@@ -274,12 +271,15 @@ class Job:
             self._functions[function.kind] = function
         return call
 
-    def _open(self, signature: str, fields: Mapping[str, Any], sample: list[NewTask], total: int | None) -> JobStatus:
+    def _open(self, signature: str, fields: Mapping[str, Any], sample: list[NewTask], total: int | None) -> None:
         """Create or resume the job. ``sample`` has its first tasks, and ``total`` the number of all tasks, if known."""
         new = {"signature": signature, "description": sample[0]["kind"] if sample else "", **fields}
         status = self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
+        if status.has_ended and status.is_closed:
+            # Its stored results would be mistaken for new ones.
+            hint = "call results() to read them, or remove() to start over"
+            raise Conflict(f"the job `{self.name}` has already finished", code="ended", hint=hint)
         self._signature, self._total = signature, total
-        return status
 
     def _upload(self, first: int, tasks: Iterable[NewTask]) -> range:
         """Add tasks in several requests, numbered from ``first``, and return their numbers."""
@@ -395,8 +395,6 @@ def _has_news(page: Mapping[str, Any]) -> bool:
     """Return true if a page has finished tasks, or if no more will follow."""
     return bool(page["tasks"]) or not page.get("next")
 
-
-HAD_ENDED = "the job `%s` had already ended (%s), so `add` ran nothing; to start over, call remove() first"
 
 #: The maximum number of tasks in one response.
 PAGE = 1000
