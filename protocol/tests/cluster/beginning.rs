@@ -82,7 +82,8 @@ impl World {
     }
 
     fn judge_genesis(&mut self, at: usize) -> Verdict {
-        let Some(genesis) = &self.hosts[at].disk.durable.genesis else { return Ok(()) };
+        let host = &self.hosts[at];
+        let Some(genesis) = host.disk.durable.genesis.as_ref().filter(|_| !host.is_foreign) else { return Ok(()) };
         if let Some(other) = self.hosts.iter().find(|host| host.exchanges_list && host.is_at_home) {
             return Err(format!("F1 {} is founded while {} has another list", genesis.cluster, other.id));
         }

@@ -67,6 +67,10 @@ pub struct Host {
     pub is_at_home: bool,
     /// True if it is started with the first two addresses of the join list exchanged.
     pub exchanges_list: bool,
+    /// True if it is started without a join list, like the first node of a cluster.
+    pub has_no_list: bool,
+    /// True if it runs on another history than the real one: it is a clone, or has created a second cluster.
+    pub is_foreign: bool,
     /// The number of its present or latest process, which is the incarnation.
     pub run: u64,
     /// The newest cluster version that its build speaks.
@@ -234,6 +238,12 @@ impl Disk {
         last
     }
 
+    /// Returns a copy of the synced data.
+    pub fn copy(&mut self) -> Durable {
+        self.look();
+        self.durable.clone()
+    }
+
     /// Encodes the node's own snapshots, because one of them may be read.
     fn look(&mut self) {
         for (meta, state) in self.unseen.drain(..) {
@@ -285,6 +295,8 @@ impl Host {
             home: place(id),
             is_at_home: true,
             exchanges_list: false,
+            has_no_list: false,
+            is_foreign: false,
             run: 0,
             speaks: Version::NEWEST,
             voting: Default::default(),
@@ -352,6 +364,9 @@ impl Host {
                 self.disk.durable.clone(),
                 now,
             ));
+            if let Some(replica) = machines.replica.as_mut().filter(|_| self.has_no_list) {
+                replica.listen_before_founding(now + setup.profile.election_timeout);
+            }
             machines.mastership = Some(Mastership::new(node, setup.profile));
             let mut labels = BTreeMap::from([("at".to_owned(), format!("n{}", node.0))]);
             let mut kinds: BTreeSet<String> = KINDS.iter().map(|kind| (*kind).to_owned()).collect();
@@ -404,6 +419,12 @@ impl Host {
         self.lost.push((std::mem::replace(&mut self.id, id), old));
     }
 
+    /// Gives the node a copy of an earlier disk of its own, so that it keeps its identity.
+    pub fn swap_disk(&mut self, copy: Durable) {
+        self.replace_disk(self.id);
+        self.disk.durable = copy;
+    }
+
     /// Recovers the node's data as a new node, the only voter of a new cluster. Returns the log that the old node held.
     pub fn recover(&mut self, new: RecoveredIdentity) -> Vec<Entry> {
         self.disk.look();
@@ -419,7 +440,7 @@ impl Host {
 
     /// Returns the join list with which this node is started.
     fn join(&self, setup: &Setup) -> Vec<String> {
-        let mut join = setup.join.clone();
+        let mut join = if self.has_no_list { Vec::new() } else { setup.join.clone() };
         if self.exchanges_list {
             join.swap(0, 1);
         }

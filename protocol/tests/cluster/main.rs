@@ -22,6 +22,7 @@ mod faults;
 mod files;
 mod gateway;
 mod gray;
+mod histories;
 mod host;
 mod hosting;
 mod jobs;

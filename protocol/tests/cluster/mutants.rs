@@ -9,17 +9,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use protocol::mutants::Bug::*;
+use protocol::state::dice::Dice;
 use protocol::state::mutants::Bug::*;
 use protocol::state::{self, Command, ImageRestorer, Operation, TaskSpec};
 use protocol::version::Version;
 use protocol::{ClusterTime, Seq};
 
 use self::Bug::{Machine, State};
-use crate::gray;
-use crate::options::{MS, Options, SECOND};
+use crate::options::{MS, Options, Replacement, SECOND};
 use crate::run::run;
 use crate::script::play;
 use crate::swarm::cpu_seconds;
+use crate::{gray, histories};
 
 /// A deliberate bug in one of the two crates that the simulator runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,7 +71,8 @@ fn every_deliberate_bug_is_found() {
         Machine(RetriesWhereItFailed),
         Machine(SuspectsRunTogether),
     ];
-    let scripted: Vec<Bug> = SCRIPTED.iter().chain(STARVING).chain(OF_STEPS).map(|it| it.0).collect();
+    let scripted: Vec<Bug> =
+        SCRIPTED.iter().chain(STARVING).chain(OF_STEPS).chain(OF_HISTORIES).map(|it| it.0).collect();
     let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && !scripted.contains(bug) && !GRAY.contains(bug);
     let bugs = asked().map_or_else(|| Bug::all().filter(is_for_chance).collect(), |bug| vec![bug]);
     // Number of seeds in which the swarm must find a bug: about ten minutes of CPU time in the profile `sim`.
@@ -142,6 +144,34 @@ fn every_deliberate_bug_of_a_gray_failure_is_found() {
     }
 }
 
+#[test]
+fn every_deliberate_bug_of_two_histories_is_found() {
+    assert_scripts_find(OF_HISTORIES);
+    for &(bug, ..) in OF_HISTORIES {
+        set(Some(bug));
+        let why = (0..10 * histories::swarm::FAULTS).find_map(|seed| histories::swarm::run(seed, false).err());
+        println!("{bug:?}: {why:?}");
+        assert!(why.is_some(), "{bug:?}");
+    }
+}
+
+/// Bugs that let a restored disk, a clone or a wrong clock decide, each with the broken rule and its script.
+const OF_HISTORIES: &[(Bug, &str, &str)] = &[
+    (Machine(IgnoresClaims), "I15", include_str!("scripts/histories/f44_a_rebuilt_node_joins_or_yields.txt")),
+    (
+        Machine(IgnoresCommitsOfPeers),
+        "I1 ",
+        include_str!("scripts/histories/e13_restored_voters_do_not_outvote_the_intact_one.txt"),
+    ),
+    (Machine(ComparesNoHistories), "I15", include_str!("scripts/histories/f45_clones_from_a_drill_are_refused.txt")),
+    (
+        Machine(ForgetsAnnouncedCommits),
+        "I1 ",
+        include_str!("scripts/histories/f46_a_worker_has_seen_more_than_all_voters.txt"),
+    ),
+    (Machine(TrustsOwnClock), "I15", include_str!("scripts/histories/d57_one_wrong_clock_is_outvoted.txt")),
+];
+
 /// Bugs that turn a small fault into a large one.
 const GRAY: &[Bug] = &[
     Machine(RenewalsWaitForDisks),
@@ -197,6 +227,17 @@ const STARVING: &[(Bug, &str, &str)] = &[
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Machine(RenewsWithoutQuorum), "I6", include_str!("scripts/gray/f41_a_replaced_leader_renews_nothing.txt")),
+    (
+        Machine(RaisesWithoutTheSilent),
+        "I0",
+        include_str!("scripts/versions/v1_a_voter_that_is_down_holds_the_version_back.txt"),
+    ),
+    (
+        Machine(RaisesForOldRuns),
+        "I0",
+        include_str!("scripts/versions/v1_the_session_of_an_earlier_process_proves_nothing.txt"),
+    ),
+    (Machine(GoodbyeNamesNothing), "I5", include_str!("scripts/cluster/f8_a_goodbye_names_what_has_run.txt")),
     (Machine(ArchivesOnOneDisk), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),
     (Machine(ReportsUnwritten), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),
     (Machine(LeavesArchiveBehind), "A2", include_str!("scripts/archive/a2_the_archive_moves_with_the_voters.txt")),
@@ -310,7 +351,12 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
 fn options(bug: Bug, seed: u64) -> Options {
     let drawn = Options::draw(seed);
     match bug {
-        Machine(RaisesForOldRuns) | State(AdmitsOldBuilds) => {
+        Machine(AcceptsAlone | AcceptsBelowPromise | FoundsBesideMember) => with_rival_founders(seed),
+        // The two nodes with the same join list are a majority.
+        Machine(FoundsOnMajority) => {
+            Options { exchanges_list: Some(2), faults: 25 * SECOND, end: 55 * SECOND, ..Options::calm(3) }
+        }
+        State(AdmitsOldBuilds) => {
             Options { upgrade: 40, crash: 4, replace_after: 4 * SECOND, has_only_slow_disks: false, ..drawn }
         }
         // Few seeds draw plans, and not all of their clusters have them from the beginning.
@@ -385,12 +431,20 @@ fn options(bug: Bug, seed: u64) -> Options {
     }
 }
 
+/// Returns the settings of a short run in which the founder is replaced while its messages are in flight.
+fn with_rival_founders(seed: u64) -> Options {
+    let mut dice = Dice(seed);
+    let slow_founding = dice.pick(&[100, 300, 1_000]) * MS;
+    let (when, pause) = (200 * MS + dice.between(0, 2 * slow_founding), dice.pick(&[0, 0, 2 * slow_founding]));
+    let replaced_at_founding = Some(Replacement { at: 0, when, pause, is_cut: false });
+    Options { replaced_at_founding, slow_founding, pace: 2 * SECOND, faults: 12 * SECOND, ..Options::calm(3) }
+}
+
 /// Returns a seed that is tried first, for bugs that few seeds find. It only saves time: if a change of the simulator
 /// makes it miss the bug, the search continues with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        State(JudgesWithoutFence) | Machine(CountsFromAnswer) | Machine(RaisesWithoutTheSilent) => Some(11),
-        Machine(GoodbyeNamesNothing) => Some(14),
+        State(JudgesWithoutFence) | Machine(CountsFromAnswer) => Some(11),
         Machine(PlacesTwice) => Some(17),
         Machine(UnknownIsNo) => Some(19),
         State(StartsAfterDeadline) | Machine(RefusalSpeaksForAll) => Some(23),
@@ -398,12 +452,8 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Machine(NeverReconciles) | Machine(HearsFormerNode) => Some(31),
         Machine(ReadsBlindly) => Some(33),
         State(GoodbyeLosesAll) => Some(40),
-        Machine(AcceptsBelowPromise) | Machine(AcceptsAlone) => Some(41),
-        Machine(RaisesForOldRuns) => Some(47),
         State(ForgetsQuota) | State(PurgesAssigned) => Some(58),
-        Machine(FoundsBesideMember) => Some(73),
         State(AdmitsOldBuilds) => Some(84),
-        Machine(FoundsOnMajority) => Some(131),
         Machine(AwaitsOwnDisk) => Some(137),
         State(FullForAll) => Some(140),
         _ => None,
@@ -412,7 +462,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
 
 /// Returns how many times as many seeds as for other bugs may be needed.
 fn seed_factor(bug: Bug) -> u64 {
-    if matches!(bug, Machine(RaisesForOldRuns) | State(AdmitsOldBuilds)) { 4 } else { 1 }
+    if bug == State(AdmitsOldBuilds) { 4 } else { 1 }
 }
 
 /// Returns the bug that `TENURE_BUG` names.

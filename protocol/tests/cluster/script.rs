@@ -314,6 +314,13 @@ impl Stage {
             }
             "replace" => self.world.replace(),
             "wipe" => all().iter().for_each(|name| self.world.lose_disk(self.host(name))),
+            "copy-disk" => all().iter().for_each(|name| self.world.copy_disk(self.host(name))),
+            "restore-disk" => all().iter().for_each(|name| self.world.restore_disk(self.host(name))),
+            "drill" => self.world.run_drill().expect("no script breaks an invariant"),
+            "start-clone" => self.world.start_clone(self.host(words.plain[0])),
+            "end-clone" => self.world.end_clone(self.host(words.plain[0])),
+            "rebuild" => self.world.rebuild(self.host(words.plain[0])),
+            "check-dates" => self.world.histories.checks_dates = true,
             "recover" => self.world.recover(self.host(words.plain[0])),
             "tell" if words.plain == ["grants"] => self.tells_grants = true,
             "promote" | "demote" | "remove" => {

@@ -22,8 +22,10 @@ use crate::world::{Happening, World};
 impl World {
     /// Sends a message, if there is a link.
     pub fn transmit(&mut self, from: usize, node: NodeId, body: Body) {
-        let verdict = self.check.a_node_votes_once(self.hosts[from].id, node, &body);
-        self.judge(verdict);
+        if !self.hosts[from].is_foreign {
+            let verdict = self.check.a_node_votes_once(self.hosts[from].id, node, &body);
+            self.judge(verdict);
+        }
         let to = place(node);
         if node == self.hosts[from].id {
             let (id, run) = (self.hosts[from].id, self.hosts[from].run);
@@ -33,6 +35,9 @@ impl World {
         // A node that has lost its disk has a new identity. Messages to the old one have no link (F8).
         if self.net.side(from, to).link.is_none_or(|link| link.peer != node) || (self.lose)(from, to, &body) {
             return;
+        }
+        if matches!(body, Body::Clock(_)) {
+            return self.transmit_clock(from, to, body);
         }
         if self.net.side(from, to).is_forgotten {
             return self.send_in_vain(from, to, 0);
@@ -168,7 +173,8 @@ impl World {
         if !are_up || self.net.is_linked(a, b) {
             return; // A host connects again when it starts.
         }
-        if !are_compatible(self.hosts[a].cluster(), self.hosts[b].cluster()) {
+        let has_foreign = self.hosts[a].is_foreign || self.hosts[b].is_foreign;
+        if !are_compatible(self.hosts[a].cluster(), self.hosts[b].cluster()) && !has_foreign {
             return;
         }
         let are_awake = self.hosts[a].paused_until <= self.time && self.hosts[b].paused_until <= self.time;
@@ -179,6 +185,9 @@ impl World {
             if let Some(link) = self.net.side(at, peer).link {
                 self.break_side(at, peer, link.generation);
             }
+        }
+        if !self.admit(a, b) {
+            return;
         }
         let [one, other] = [a, b].map(|at| (at, self.hosts[at].id, self.hosts[at].run));
         self.net.connect(one, other);

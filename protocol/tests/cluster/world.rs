@@ -45,6 +45,7 @@ use crate::checks::oracle::Decided;
 use crate::checks::progress::Stalls;
 use crate::files::{FileWorld, ToFiles};
 use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
+use crate::histories::Histories;
 use crate::host::{Host, Part, Setup, behaviour, result, target};
 use crate::hosting::{Hosting, Ledger, ToHosting};
 use crate::net::Net;
@@ -79,6 +80,8 @@ pub struct World {
     pub workflows: Workflows,
     /// The store, and the facts about the files of tasks.
     pub files: FileWorld,
+    /// The copies of disks, for restores and clones.
+    pub histories: Histories,
     /// The external workers.
     pub programs: Vec<Program>,
     /// Number of steps of work under locks and other primitives.
@@ -167,6 +170,7 @@ impl World {
             hosting: Hosting::default(),
             workflows: Workflows::default(),
             files: FileWorld::default(),
+            histories: Histories::new(seed),
             programs: Vec::new(),
             worked: 0,
             dice,

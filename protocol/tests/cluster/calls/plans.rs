@@ -105,12 +105,15 @@ impl World {
         }
     }
 
-    /// Sets the wall clock of a node wrong for a while, sometimes.
+    /// Sets the wall clock of a node wrong for a while, sometimes. The majority outvotes one clock, so half of these
+    /// errors affect all clocks.
     pub fn shift_clock(&mut self, at: usize) {
         if self.options.plans > 0 && self.dice.happens(10) {
             let by_ms = self.dice.pick(&[3_000, 90_000, 600_000, 4 * 3_600_000]) * self.dice.pick(&[1, -1]);
             self.tell(at, || format!("has a clock that is wrong by {by_ms} ms"));
-            self.hosts[at].wrong_clock = Some((by_ms, self.time + self.dice.between(SECOND / 2, 3 * SECOND)));
+            let error = Some((by_ms, self.time + self.dice.between(SECOND / 2, 3 * SECOND)));
+            let affected = if self.histories.dice.happens(500) { 0..self.hosts.len() } else { at..at + 1 };
+            self.hosts[affected].iter_mut().for_each(|host| host.wrong_clock = error);
         }
     }
 

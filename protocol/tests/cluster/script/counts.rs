@@ -59,6 +59,7 @@ impl Stage {
             }
             "voters" => self.voters(),
             "promises" => self.promises(),
+            "histories" => self.histories(),
             "version" => self.version(),
             "replicas" => {
                 let digests: Vec<u64> =
@@ -104,6 +105,22 @@ impl Stage {
         let nodes = self.hosts.iter().filter(is_running);
         let nodes: Vec<_> = nodes.map(|(name, at)| format!("{name} speaks {}", self.world.hosts[*at].speaks)).collect();
         format!("version {}; {}", self.world.check.oracle.version(), nodes.join(", "))
+    }
+
+    /// Returns the wrong clocks that the running nodes report, and their reports that the voters have gone back.
+    fn histories(&self) -> String {
+        let mut lines = Vec::new();
+        for (name, host) in self.hosts.iter().map(|(name, at)| (name, &self.world.hosts[*at])) {
+            let Some(status) = host.replica().map(|replica| replica.status(host.local(self.world.time))) else {
+                continue;
+            };
+            lines.extend(status.gone_back.map(|_| format!("{name} reports that the voters have gone back in time")));
+            lines.extend(status.wrong_clocks.iter().map(|clock| {
+                let minutes = (clock.ahead_ms + 30_000).div_euclid(60_000);
+                format!("{name} reports that {} is {minutes} minutes ahead", self.name(place(clock.node)))
+            }));
+        }
+        if lines.is_empty() { "no node reports a problem".into() } else { lines.join("\n") }
     }
 
     /// Returns the promise and the genesis on the disk of each running node.

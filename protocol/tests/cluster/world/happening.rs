@@ -178,7 +178,7 @@ impl World {
             Happening::Strike => self.strike(),
             Happening::Progress => self.check_progress(),
             Happening::Idea { at, run } => {
-                if self.hosts[at].run == run {
+                if self.hosts[at].run == run && !self.hosts[at].is_foreign {
                     self.idea(at);
                 }
             }

@@ -18,7 +18,7 @@ impl World {
         is_slow.then(|| self.dice.between(0, self.options.slow_hop_delay))
     }
 
-    pub(super) fn hop(&mut self, at: usize, from: Part, delay: u64, local: LocalInput) {
+    pub(crate) fn hop(&mut self, at: usize, from: Part, delay: u64, local: LocalInput) {
         let due = self.hosts[at].hop(self.time, from, target(&local), delay);
         let run = self.hosts[at].run;
         self.queue.add(due, Happening::Input { at, run, local });

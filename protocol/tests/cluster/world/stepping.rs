@@ -43,8 +43,11 @@ impl World {
                 self.run_errands(at);
                 self.feed_archiver(at);
             }
+            let is_foreign = self.note_foreign(at);
             self.carry_out(at, part, &mut effects);
-            if part == Part::Replica {
+            if part == Part::Replica && !is_foreign {
+                let verdict = self.check_history(at);
+                self.judge(verdict);
                 let verdict = self.check_replica(at, now, is_for_core);
                 self.judge(verdict);
                 let verdict = self.hosts[at].replica_mut().map_or(Ok(()), |replica| self.endings.check(at, replica));
@@ -57,7 +60,7 @@ impl World {
 
     fn carry_out(&mut self, at: usize, part: Part, effects: &mut Effects) {
         for batch in effects.persist.drain(..) {
-            if let Some(replica) = self.hosts[at].replica() {
+            if let Some(replica) = self.hosts[at].replica().filter(|_| !self.hosts[at].is_foreign) {
                 let verdict = self.check.logs_match(replica.consensus(), &batch);
                 self.judge(verdict);
             }
@@ -80,7 +83,7 @@ impl World {
             self.hand_on(at, part, local);
         }
         for event in effects.publish.drain(..) {
-            self.publish(at, event);
+            if self.hosts[at].is_foreign { self.publish_foreign(at, &event) } else { self.publish(at, event) }
         }
     }
 
@@ -146,7 +149,7 @@ impl World {
             local,
             LocalInput::Replica(
                 replica::Input::Tick | replica::Input::Persisted { .. } | replica::Input::Consensus { .. }
-            ) | LocalInput::Replica(replica::Input::Applied(_))
+            ) | LocalInput::Replica(replica::Input::Applied(_) | replica::Input::Clock { .. })
                 | LocalInput::Master(master::Input::Tick)
                 | LocalInput::Worker(worker::Input::Tick)
                 | LocalInput::Client(client::Input::Tick)
