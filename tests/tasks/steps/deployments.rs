@@ -1,44 +1,39 @@
-//! Tests of tasks that wake up under changed code, and of waits that give their signals back (W23, W26).
+//! Tests of tasks that wake up under changed code, and of waits that give their signals back (W23, W26, W29).
+
+use std::time::Duration;
 
 use tenure::prelude::*;
 
-use super::{DAY, details, note, notes, until, until_noted, until_paused, with_one_slot};
+use super::{DAY, details, note, notes, until, until_noted, until_paused, unwind, with_one_slot};
 
 #[test]
 fn a_deployment_changes_no_decision_and_loses_no_signal() {
     with_one_slot(
         |node| {
-            node.task::<collect>()
-                .task::<listen>()
-                .task::<offer>()
+            node.task::<listen>()
+                .task::<careless>()
                 .task::<tender>()
                 .task::<slow_quote>()
                 .task::<resumed_race>()
                 .task::<tally>()
                 .task::<browse>()
-                .task::<account>()
                 .task::<basket>()
                 .task::<parcel>()
-                .task::<review>()
                 .task::<accounts>()
                 .task::<three>()
         },
         async |client| {
-            a_renamed_wait_gets_the_signal_of_the_old_one(client).await;
-            a_renamed_wait_that_the_task_has_passed_pauses_it(client).await;
+            an_error_between_steps_pauses_after_its_retries(client).await;
             a_shortened_loop_pauses_instead_of_dropping_signals(client).await;
             a_shortened_loop_pauses_before_a_step_gets_too_few_items(client).await;
-            an_added_step_and_a_patch_in_a_loop_cause_no_pause(client).await;
-            a_removed_wait_causes_no_pause(client).await;
+            a_patch_in_a_loop_causes_no_pause(client).await;
             the_pause_for_a_changed_map_does_not_advise_a_rerun(client).await;
             concurrent_waits_take_signals_in_their_order(client).await;
             the_loser_of_a_select_leaves_its_signal(client).await;
             a_signal_in_a_checkpoint_is_not_received_again(client).await;
             a_wait_after_a_checkpoint_does_not_count_as_added(client).await;
-            an_added_step_keeps_the_winner_of_a_race(client).await;
-            an_added_wait_that_would_change_the_winner_pauses_the_task(client).await;
-            a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client).await;
-            a_loser_without_an_outcome_begins_if_the_winner_is_slow(client).await;
+            a_change_at_the_end_of_the_winning_branch_pauses_the_task(client).await;
+            a_loser_does_not_begin_again_while_the_winner_is_slow(client).await;
             a_checkpoint_may_give_an_open_race_an_earlier_winner(client).await;
         },
     );
@@ -52,43 +47,26 @@ fn is_deployed(case: &str) -> bool {
     notes(case).iter().any(|text| text == "deployed")
 }
 
+/// New code expects a prefix that the stored value lacks.
 #[task]
-async fn collect(cx: &TaskCx, mut events: Vec<String>) -> Result<Vec<String>, TaskError> {
-    let name = if is_deployed("collect") { "next event" } else { "next" };
-    match cx.first(name).signal("event", Some).signal("flush", |()| None).await? {
-        Some(event) => events.push(event),
-        None => return Ok(events),
-    }
-    cx.restart(&events).await
+async fn careless(cx: &TaskCx) -> Result<u32, TaskError> {
+    let machine = cx.step("machine", |_| async { Ok("7".to_owned()) });
+    let id = machine.undo::<unwind>(("careless".into(), "machine".into())).await?;
+    cx.sleep("rest", DAY).await?;
+    let is_new = is_deployed("careless") && !notes("careless").iter().any(|text| text == "rolled back");
+    Ok(if is_new { id.strip_prefix("vm-").ok_or("no prefix")? } else { id.as_str() }.parse()?)
 }
 
-async fn a_renamed_wait_gets_the_signal_of_the_old_one(client: &Client) {
-    let task = client.submit::<collect>(Vec::new()).await.unwrap();
-    until_awaiting(client, task.id(), "next").await;
-    note("collect", "deployed");
-    for event in ["one", "two"] {
-        client.send_signal(task.id(), "event", event).await.unwrap();
-    }
-    client.send_signal(task.id(), "flush", &()).await.unwrap();
-    assert_eq!(task.result().await.unwrap(), ["one", "two"]);
-}
-
-#[task]
-async fn account(cx: &TaskCx) -> Result<Vec<String>, TaskError> {
-    let name = if is_deployed("account") { "event" } else { "next" };
-    let first = cx.signal::<String>(format!("{name} 1")).of("deposit").await?;
-    Ok(vec![first, cx.signal::<String>(format!("{name} 2")).of("deposit").await?])
-}
-
-async fn a_renamed_wait_that_the_task_has_passed_pauses_it(client: &Client) {
-    let task = client.submit::<account>(()).await.unwrap();
-    client.send_signal(task.id(), "deposit", "one").await.unwrap();
-    until_awaiting(client, task.id(), "next 2").await;
-    note("account", "deployed");
-    client.send_signal(task.id(), "deposit", "two").await.unwrap();
-    let why = until_paused(client, task.id()).await.why;
-    assert!(why.contains("the new wait `event 1` takes the place of `next 1`"), "{why}");
-    assert!(!why.contains("--rerun"), "{why}");
+async fn an_error_between_steps_pauses_after_its_retries(client: &Client) {
+    let task = client.submit::<careless>(()).retries(2).backoff(Duration::from_millis(1)).await.unwrap();
+    until_awaiting(client, task.id(), "rest").await;
+    note("careless", "deployed");
+    client.skip_wait(task.id(), "rest").await.unwrap();
+    assert!(until_paused(client, task.id()).await.why.starts_with("no prefix"));
+    assert_eq!(details(client, task.id()).await.failures, 2);
+    note("careless", "rolled back");
+    client.resume_task(task.id(), tenure::Remedy::Retry).await.unwrap();
+    assert_eq!((task.result().await, notes("careless").len()), (Ok(7), 2));
 }
 
 /// Takes fewer items after a deployment, and then ends in the way that its case names.
@@ -120,7 +98,12 @@ async fn a_shortened_loop_pauses_instead_of_dropping_signals(client: &Client) {
         note(case, "deployed");
         client.send_signal(task.id(), "item", &2_u32).await.unwrap();
         let why = until_paused(client, task.id()).await.why;
-        assert!(why.contains("without reaching the wait `next 1`"), "{case}: {why}");
+        let words = match case {
+            "basket restarts at once" => "restarts without reaching the stored step `next 0`",
+            "basket gives up" => "too few items",
+            _ => "without reaching the stored step `next 1`",
+        };
+        assert!(why.contains(words), "{case}: {why}");
         note(case, "rolled back");
         client.resume_task(task.id(), tenure::Remedy::Retry).await.unwrap();
         assert_eq!(task.result().await.unwrap(), [0, 1, 2], "{case}");
@@ -136,9 +119,7 @@ async fn parcel(cx: &TaskCx, case: String) -> Result<usize, TaskError> {
     }
     let mut count = 0_usize;
     while count < 5 {
-        if is_new && case == "parcel with labels" {
-            cx.step(format!("label {count}"), |_| async { Ok(()) }).await?;
-        } else if is_new && count == 3 && (case != "parcel with a patch" || cx.patched("shorter").await?) {
+        if is_new && count == 3 && (case != "parcel with a patch" || cx.patched("shorter").await?) {
             break;
         }
         cx.signal::<u32>(format!("item {count}")).of("item").await?;
@@ -163,35 +144,16 @@ async fn a_shortened_loop_pauses_before_a_step_gets_too_few_items(client: &Clien
     for case in ["parcel", "parcel with a checkpoint"] {
         let task = deploy_before_last_item(client, case).await;
         let why = until_paused(client, task).await.why;
-        assert!(why.contains("the step `ship` without reaching the wait `item 3`"), "{case}: {why}");
+        assert!(why.contains("the step `ship` without reaching the stored step `item 3`"), "{case}: {why}");
         note(case, "rolled back");
         client.resume_task(task, tenure::Remedy::Retry).await.unwrap();
         assert_eq!(client.task_of::<parcel>(task).result().await.unwrap(), 5, "{case}");
     }
 }
 
-async fn an_added_step_and_a_patch_in_a_loop_cause_no_pause(client: &Client) {
-    for case in ["parcel with labels", "parcel with a patch"] {
-        let task = deploy_before_last_item(client, case).await;
-        assert_eq!(client.task_of::<parcel>(task).result().await.unwrap(), 5, "{case}");
-    }
-}
-
-#[task]
-async fn review(cx: &TaskCx) -> Result<String, TaskError> {
-    if !is_deployed("removed wait") {
-        cx.signal::<String>("approval").of("verdict").await?;
-    }
-    cx.signal("shipment").of("parcel").await
-}
-
-async fn a_removed_wait_causes_no_pause(client: &Client) {
-    let task = client.submit::<review>(()).await.unwrap();
-    client.send_signal(task.id(), "verdict", "yes").await.unwrap();
-    until_awaiting(client, task.id(), "shipment").await;
-    note("removed wait", "deployed");
-    client.send_signal(task.id(), "parcel", "sent").await.unwrap();
-    assert_eq!(task.result().await.unwrap(), "sent");
+async fn a_patch_in_a_loop_causes_no_pause(client: &Client) {
+    let task = deploy_before_last_item(client, "parcel with a patch").await;
+    assert_eq!(client.task_of::<parcel>(task).result().await.unwrap(), 5);
 }
 
 /// Gives an input to an empty map after a deployment.
@@ -269,8 +231,8 @@ async fn a_signal_in_a_checkpoint_is_not_received_again(client: &Client) {
 #[task]
 async fn browse(cx: &TaskCx) -> Result<String, TaskError> {
     if cx.resume::<u32>().await?.is_none() {
-        cx.sleep("first page", std::time::Duration::ZERO).await?;
-        cx.sleep("deadline", std::time::Duration::ZERO).await?;
+        cx.sleep("first page", Duration::ZERO).await?;
+        cx.sleep("deadline", Duration::ZERO).await?;
         cx.checkpoint(&1_u32).await?;
         return Err(TaskError::retry("an outage"));
     }
@@ -285,54 +247,6 @@ async fn browse(cx: &TaskCx) -> Result<String, TaskError> {
 async fn a_wait_after_a_checkpoint_does_not_count_as_added(client: &Client) {
     let task = client.submit::<browse>(()).await.unwrap();
     assert_eq!(task.result().await.unwrap(), "deadline");
-}
-
-/// Races a quote against a deadline. New code adds a step or a wait in front of the quote.
-#[task]
-async fn offer(cx: &TaskCx, case: String) -> Result<String, TaskError> {
-    let quote = async {
-        if is_deployed(&case) && case == "added step" {
-            cx.step("audit", |_| async { Ok(note(&case, "audit")) }).await?;
-        } else if is_deployed(&case) {
-            cx.sleep("audit", DAY).await?;
-        }
-        cx.sleep("quote", DAY).await
-    };
-    let winner = tokio::select! {
-        biased;
-        quoted = quote => quoted.map(|()| "quote")?,
-        slept = cx.sleep("deadline", DAY) => slept.map(|()| "deadline")?,
-    };
-    cx.sleep("rest", DAY).await?;
-    cx.sleep("second rest", DAY).await?;
-    Ok(winner.into())
-}
-
-/// Lets the quote win and the deadline pass, and then wakes the task under new code.
-async fn deploy_after_race(client: &Client, case: &str) -> TaskId {
-    let task = client.submit::<offer>(case.into()).await.unwrap().id();
-    until_awaiting(client, task, "quote").await;
-    client.skip_wait(task, "quote").await.unwrap();
-    until_awaiting(client, task, "rest").await;
-    client.skip_wait(task, "deadline").await.unwrap();
-    note(case, "deployed");
-    client.skip_wait(task, "rest").await.unwrap();
-    task
-}
-
-async fn an_added_step_keeps_the_winner_of_a_race(client: &Client) {
-    let task = deploy_after_race(client, "added step").await;
-    // The next attempt finds the added step stored, with a greater number than the deadline has.
-    until_awaiting(client, task, "second rest").await;
-    client.skip_wait(task, "second rest").await.unwrap();
-    assert_eq!(client.task_of::<offer>(task).result().await.unwrap(), "quote");
-    assert_eq!(notes("added step"), ["deployed", "audit"]);
-}
-
-async fn an_added_wait_that_would_change_the_winner_pauses_the_task(client: &Client) {
-    let task = deploy_after_race(client, "added wait").await;
-    let why = until_paused(client, task).await.why;
-    assert!(why.contains("`deadline` has lost a race to `quote`"), "{why}");
 }
 
 /// Races a quote against a deadline, with the same step after either winner. New code adds a step or a wait at the
@@ -360,7 +274,7 @@ async fn tender(cx: &TaskCx, case: String) -> Result<String, TaskError> {
     Ok(winner.into())
 }
 
-async fn a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client: &Client) {
+async fn a_change_at_the_end_of_the_winning_branch_pauses_the_task(client: &Client) {
     for case in ["last step", "last wait", "last step after a checkpoint", "last wait after a checkpoint"] {
         let task = client.submit::<tender>(case.into()).await.unwrap();
         until_awaiting(client, task.id(), "quote").await;
@@ -369,26 +283,24 @@ async fn a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client: &Cli
         client.skip_wait(task.id(), "deadline").await.unwrap();
         note(case, "deployed");
         client.skip_wait(task.id(), "rest").await.unwrap();
-        if case.contains("step") {
-            assert_eq!(task.result().await.unwrap(), "quote", "{case}");
-        } else {
-            let why = until_paused(client, task.id()).await.why;
-            assert!(why.contains("`deadline` has lost a race to `quote`"), "{case}: {why}");
-        }
+        let why = until_paused(client, task.id()).await.why;
+        assert!(why.contains("begins the step `audit` without reaching the stored step `rest`"), "{case}: {why}");
+        assert_eq!(notes(case), ["deployed"]);
     }
 }
 
-/// Works outside of steps in front of the winner, until the code of the loser has begun in the same attempt.
+/// Works outside of steps in front of the winner: at first until the code of the loser has begun, and later for a
+/// while.
 #[task]
 async fn slow_quote(cx: &TaskCx, case: String) -> Result<String, TaskError> {
-    let attempt = format!("{case} {}", note(&case, "attempt"));
     let quote = async {
-        until_noted(&attempt, "rival").await?;
+        until_noted(&case, "rival").await?;
+        tokio::time::sleep(Duration::from_millis(200)).await;
         cx.step("quote", |_| async { Ok(7_u32) }).await
     };
     let rival = cx.step("rival", |_| async {
-        note(&attempt, "rival");
-        until_noted(&attempt, "never").await
+        note(&case, "rival");
+        until_noted(&case, "never").await
     });
     let winner = tokio::select! {
         biased;
@@ -399,11 +311,11 @@ async fn slow_quote(cx: &TaskCx, case: String) -> Result<String, TaskError> {
     Ok(winner.into())
 }
 
-async fn a_loser_without_an_outcome_begins_if_the_winner_is_slow(client: &Client) {
+async fn a_loser_does_not_begin_again_while_the_winner_is_slow(client: &Client) {
     let task = client.submit::<slow_quote>("slow winner".into()).await.unwrap();
     until_awaiting(client, task.id(), "rest").await;
     client.skip_wait(task.id(), "rest").await.unwrap();
-    assert_eq!(task.result().await.unwrap(), "quote");
+    assert_eq!((task.result().await.unwrap(), notes("slow winner").len()), ("quote".into(), 1));
 }
 
 /// Races a timer against two steps, of which a checkpoint skips the second. Another race follows the end of the timer.

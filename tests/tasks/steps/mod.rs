@@ -1,5 +1,6 @@
 //! Tests of steps in Rust handlers, with nodes in this process. The cases of one file share a cluster.
 
+mod changes;
 mod children;
 mod code;
 mod deployments;

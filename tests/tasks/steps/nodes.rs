@@ -100,10 +100,9 @@ async fn the_first_step_detaches_a_running_task(client: &Client) {
 /// Runs short steps until a later attempt takes over.
 #[task]
 async fn march(cx: &TaskCx) -> Result<bool, TaskError> {
-    if cx.attempt().number > 1 {
-        return Ok(cx.previous().await.is_none());
-    }
-    for number in 0..1_000_u32 {
+    let is_later = cx.attempt().number > 1;
+    let count = if is_later { cx.client().steps(cx.task()).await?.len() } else { 1_000 };
+    for number in 0..count {
         let stride = cx.step(number.to_string(), |_| async {
             note("march", "stride");
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -111,7 +110,7 @@ async fn march(cx: &TaskCx) -> Result<bool, TaskError> {
         });
         stride.await?;
     }
-    Ok(false)
+    Ok(is_later && cx.previous().await.is_none())
 }
 
 #[test]

@@ -142,7 +142,7 @@ async fn a_replay_repeats_undone_work_and_keeps_a_payout(client: &Client) {
     let steps = client.steps(task.id()).await.unwrap();
     assert_eq!(Vec::from_iter(steps.iter().map(|step| step.is_repeated_by_replay)), [false, false, false, true]);
 
-    let misspelt = client.replay_tasks_keeping(&[task.id()], ["payuot"]).await.unwrap_err();
+    let misspelt = client.replay_tasks_keeping(&[task.id()], ["payout", "payuot"]).await.unwrap_err();
     assert!(misspelt.to_string().contains("has none with this name"), "{misspelt}");
     let replay = client.replay_tasks_keeping(&[task.id()], ["payout"]).await.unwrap()[0].task;
     client.task(replay).result().await.unwrap();

@@ -207,8 +207,8 @@ pub struct Step {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_draining: bool,
     /// The position of the step in the order in which the task's steps finished, counted from 1. A worker that runs
-    /// steps concurrently returns their outcomes in this order. Absent until the step has been reached and has finished,
-    /// and for steps from before the cluster recorded this order.
+    /// steps concurrently returns their outcomes in this order. Absent until the step has been reached and has
+    /// finished, and for steps from before the cluster recorded this order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_order: Option<u32>,
     /// The steps of other branches that lost a race when the handler received the outcome of this step.
@@ -217,21 +217,21 @@ pub struct Step {
     /// True if one of the `losers` may still return to the handler, because its branch was not cancelled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_open_race: bool,
-    /// If a replay has inherited this step: the repeated step after whose failure it began. Once that step succeeds, the
-    /// handler may never reach this one, so it does not show that the task has passed a patch.
+    /// If a replay has inherited this step: the repeated step after whose failure it began. Once that step succeeds,
+    /// the handler may never reach this one, so it does not show that the task has passed a patch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after_failure_of: Option<String>,
-    /// True if the step has finished or was interrupted, and was not undone, but a replay of the task would run it again
-    /// with a new idempotency key, because another step was undone. To prevent that for a finished step, list it in the
-    /// replay's `keep_steps`.
+    /// True if the step has finished or was interrupted, and was not undone, but a replay of the task would run it
+    /// again with a new idempotency key, because another step was undone. The replay must list it in `keep_steps` or
+    /// `repeat_steps`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repeated_by_replay: bool,
     /// If a replay continues the children of the step: the finished steps of those children and their descendants that
     /// it would run again, as paths such as `seller/payout`. A path that ends with `*` stands for further steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeated_in_children: Vec<String>,
-    /// If a replay continues the children of the step: the finished steps whose values it would keep in the children and
-    /// descendants that have not succeeded, in the same form as `repeated_in_children`.
+    /// If a replay continues the children of the step: the finished steps whose values it would keep in the children
+    /// and descendants that have not succeeded, in the same form as `repeated_in_children`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_in_children: Vec<String>,
     /// True if the step is a wait for a signal that is open or has taken a signal, and the cluster can withdraw it.
@@ -244,6 +244,11 @@ pub struct Step {
     /// True if the step was stored with `is_patch`: its value only decides which version of the code the task runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_patch: bool,
+    /// True if an attempt must reach the step before it begins a new step, returns, fails or restarts. Otherwise its
+    /// worker should pause the task. False for a patch, a withdrawn wait, a step from before a checkpoint, and a step
+    /// that a replay keeps after a repeated one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_required: bool,
 }
 
 words! {
@@ -586,6 +591,7 @@ impl Step {
             can_withdraw: record.can_withdraw,
             is_unreceived: record.is_unreceived,
             is_patch: record.is_patch,
+            is_required: record.is_required,
             ..Self::default()
         };
         match &record.outcome {

@@ -34,8 +34,8 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::{Mutex, MutexGuard};
+use protocol::TaskId;
 use protocol::state::{MemberView, StepKind, StepOutcome, StepRecord};
-use protocol::{ClusterTime, TaskId};
 use tokio::sync::OnceCell;
 
 use crate::client::Client;
@@ -43,7 +43,6 @@ use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::known_steps::{KnownSteps, Update};
 use crate::handler::open_steps::{OpenSteps, StepTicket};
-use crate::handler::passage::{Passage, PassedWait};
 use crate::handler::task_error::{ErrorCause, TaskError};
 
 /// The steps of one attempt. The journal is created when the handler reaches its first step.
@@ -107,10 +106,6 @@ struct JournalFacts {
     cancelled: Vec<String>,
     /// The stored waits that are unreceived. The next batch withdraws each one that the attempt has not reached.
     unreceived: Vec<String>,
-    /// The stored waits whose signals an earlier attempt may have received, with the times of their ends.
-    received: BTreeMap<String, ClusterTime>,
-    /// The steps that the handler has reached, in order, and the waits for signals that have returned to it.
-    passage: Passage,
     /// The batch of withdrawals that is in flight.
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
@@ -122,6 +117,12 @@ pub(crate) type Withdrawals = Shared<BoxFuture<'static, Vec<StepRecord>>>;
 
 /// The requests that store decided races.
 pub(crate) type StoringWins = Shared<BoxFuture<'static, Result<(), Error>>>;
+
+/// A part of an earlier attempt that this attempt has not repeated yet.
+pub(crate) enum Missed {
+    Step(String),
+    Race { winner: String, loser: String },
+}
 
 /// An outcome that a handler may catch, or may take as a reason to fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -217,7 +218,6 @@ impl StepJournal {
     pub(crate) fn claim(&self, name: &str) -> bool {
         let mut facts = self.facts.lock();
         facts.last_setbacks.clear();
-        facts.passage.path.push(name.to_owned());
         facts.used.insert(name.to_owned())
     }
 
@@ -248,10 +248,7 @@ impl StepJournal {
         facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
         facts.count = facts.stored.len();
 
-        // Divide the stored waits for signals into unreceived and received ones, for `begin_withdrawals`.
         facts.unreceived = facts.stored.values().filter(|it| it.is_unreceived).map(|it| it.name.clone()).collect();
-        let received = facts.stored.values().filter(|it| it.can_withdraw && !it.is_unreceived);
-        facts.received = received.filter_map(|it| Some((it.name.clone(), it.ended?))).collect();
 
         // The open steps need the order in which the stored steps ended, and the winners of their races.
         self.open().note_unreached(facts.stored.values());
@@ -272,19 +269,12 @@ impl StepJournal {
     /// name of each wait, with true if the handler has dropped it, and false if the handler has not reached it.
     pub(crate) fn begin_withdrawals(
         &self,
-        has_checkpoint: bool,
         send: impl FnOnce(Vec<(String, bool)>) -> Withdrawals,
     ) -> Option<Withdrawals> {
-        let JournalFacts { cancelled, stored, unreceived, received, used, withdrawals, .. } = &mut *self.facts.lock();
-        if withdrawals.is_none() {
-            // First exclude the dropped waits whose signals were used already. Suppose that the old code received a
-            // signal and then ran the step `ship`, and that after a deployment the new code drops that wait.
-            // Withdrawing it would queue the signal again, so it would be used twice. The sign of this case is a step
-            // like `ship`: an attempt has changed it (`attempt > 0`), it began after the wait ended, and this attempt
-            // has not reached it. An attempt with a checkpoint skips steps anyway, so there this sign proves nothing.
-            let has_later_step = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
-            cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(has_later_step));
-
+        // Changed code may drop a wait whose signal the earlier code has used.
+        let has_missed = self.missed().is_some();
+        let JournalFacts { cancelled, unreceived, used, withdrawals, .. } = &mut *self.facts.lock();
+        if withdrawals.is_none() && !has_missed {
             // The batch has the stored waits that the handler has not reached, and then the waits that it has dropped.
             let unreached = unreceived.drain(..).filter(|name| !used.contains(name)).map(|name| (name, false));
             let waits = Vec::from_iter(unreached.chain(cancelled.drain(..).map(|name| (name, true))));
@@ -308,26 +298,19 @@ impl StepJournal {
         }
     }
 
-    /// Returns the greatest `end_order` of the waits for signals that have returned to the handler. That is the
-    /// position of the latest such wait in the order in which the task's steps ended.
-    pub(crate) fn last_wait(&self) -> u32 {
-        self.facts.lock().passage.last_wait
-    }
-
-    /// Notes that a wait for signals returns to the handler.
-    pub(crate) fn note_wait(&self, name: &str, wait: PassedWait) {
-        self.facts.lock().passage.note_wait(name, wait);
-    }
-
-    /// Calls `look` with all steps as of the last read, the stored steps that the attempt has not reached, and the
-    /// order in which it has reached the others. Returns `None` if no steps are known.
-    pub(crate) fn with_steps<T>(
-        &self,
-        look: impl FnOnce(&KnownSteps, &BTreeMap<String, StepRecord>, &Passage) -> T,
-    ) -> Option<T> {
-        let known = self.known.lock();
+    /// Returns the first required step that the attempt has not reached, or else a race that it has not repeated.
+    pub(crate) fn missed(&self) -> Option<Missed> {
         let facts = self.facts.lock();
-        known.as_ref().map(|known| look(known, &facts.stored, &facts.passage))
+        let open = self.open();
+        // A branch that is busy outside of steps may lose its race before it reaches its step.
+        let is_missed = |step: &&StepRecord| {
+            step.is_required && !facts.used.contains(&step.name) && !open.races.has_lost(&step.name)
+        };
+        let step = facts.stored.values().filter(is_missed).min_by_key(|step| step.number);
+        step.map(|step| Missed::Step(step.name.clone())).or_else(|| {
+            let win = open.races.first_required()?;
+            Some(Missed::Race { winner: win.winner.clone(), loser: win.losers.first()?.clone() })
+        })
     }
 
     /// Caches the child tasks of an ended step, so that later attempts on this worker need not read them again.
@@ -342,7 +325,8 @@ impl StepJournal {
         }
     }
 
-    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet.
+    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet, or has decided a
+    /// race that this attempt has not. Patches do not count.
     pub(crate) fn is_behind(&self) -> bool {
         // Each of these shows that an attempt has reached a step:
         // * It has begun.
@@ -358,7 +342,8 @@ impl StepJournal {
         // with success, the handler may never reach `apologise`, so that step does not count.
         let is_bypassed =
             |step: &StepRecord| step.after_failure_of.as_ref().is_some_and(|failed| facts.succeeded.contains(failed));
-        facts.stored.values().any(|step| was_reached(step) && !is_bypassed(step))
+        facts.stored.values().any(|step| was_reached(step) && !step.is_patch && !is_bypassed(step))
+            || self.open().races.first_required().is_some()
     }
 
     /// Returns the stored step with this name, or counts a new one. Call this once for each name.

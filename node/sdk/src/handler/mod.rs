@@ -13,7 +13,6 @@ pub mod lost_attempt;
 mod newer_input;
 pub(crate) mod open_steps;
 pub mod outputs;
-pub(crate) mod passage;
 pub(crate) mod races;
 pub mod reports;
 pub mod slot;

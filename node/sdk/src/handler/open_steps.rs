@@ -21,14 +21,13 @@
 //!
 //! # Three complications
 //!
-//! **Added steps.** Suppose that the code was `a; b` when both steps were stored, and is `a; new; b` after a
-//! deployment. `b` is next in the stored order, but the handler can reach it only through `new`. So `new` goes first,
-//! although it has no outcome or a newer one. Otherwise a concurrent branch would overtake `b`. `is_added_before`
-//! recognises this.
+//! **Added steps.** Suppose that the code was `a; b` when both steps were stored, and is `a; patched; b` after a
+//! deployment. `b` is next in the stored order, but the handler can reach it only through the new patch. So the patch
+//! goes first, although it has no outcome or a newer one. Otherwise a concurrent branch would overtake `b`.
+//! `is_added_before` recognises this.
 //!
-//! **Held steps.** A step that has lost a race in an earlier attempt is *held*: it may not return, so that it loses
-//! again. `races` knows the losers. A held step may begin only if a busy handler has not reached the winner in time
-//! (`begin_held`).
+//! **Held steps.** A step that has lost a race in an earlier attempt is *held*: it may neither begin nor return, so
+//! that it loses again. `races` knows the losers.
 //!
 //! **Steps that are not polled.** A handler may keep a step's future without polling it, as a buffered stream does.
 //! Giving the turn to such a step would block all others. So a *roll call* wakes the steps, and counts for each one the
@@ -46,7 +45,7 @@ use std::task::Waker;
 use protocol::ClusterTime;
 use protocol::state::StepRecord;
 
-use crate::handler::races::{Contradiction, Races};
+use crate::handler::races::Races;
 
 /// The steps that have begun in an attempt and have not returned.
 #[derive(Default)]
@@ -66,8 +65,8 @@ pub(crate) struct OpenSteps {
     is_reacting: bool,
     /// The number of times that a step has been opened or has returned. It shows whether the handler has made progress.
     changes: u64,
-    /// The number and the end time of the last step that has returned in the stored order.
-    last_end: StepEndMark,
+    /// The number of the last step that has returned in the stored order.
+    last_end: u32,
     /// The stored order of the ends.
     ends: EndOrder,
     /// The winners and losers of races, in earlier attempts and in this one.
@@ -165,7 +164,7 @@ impl OpenSteps {
         self.newest.0 += 1;
         self.changes += 1;
         let (name, waker, phase) = (name.to_owned(), Waker::noop().clone(), StepPhase::Active);
-        let (opened_after, began) = (self.last_end.order, ClusterTime::NEVER);
+        let (opened_after, began) = (self.last_end, ClusterTime::NEVER);
         let step = OpenStep {
             name,
             phase,
@@ -200,16 +199,6 @@ impl OpenSteps {
         self.steps.entry(ticket).and_modify(|step| step.unsent_sources = sources);
     }
 
-    /// Returns the number of the last step that has returned in the stored order.
-    pub(crate) fn last_end(&self) -> u32 {
-        self.last_end.order
-    }
-
-    /// Returns true if the attempt knows a step for each number up to this one.
-    pub(crate) fn has_all_ends_through(&self, order: u32) -> bool {
-        self.ends.by_name.values().filter(|end| end.order <= order).count() == order as usize
-    }
-
     /// Notes whether the handler has read or stored a checkpoint.
     pub(crate) fn note_checkpoint(&mut self, has_checkpoint: bool) {
         self.ends.has_checkpoint = has_checkpoint;
@@ -228,20 +217,14 @@ impl OpenSteps {
         self.ends.unreached.first().is_some_and(|first| *first < order)
     }
 
-    /// Returns true if this step was added, and should have gone before the step that has returned last. That outcome
-    /// has then overtaken the stored steps that follow the added one.
-    pub(crate) fn is_overtaken_addition(&self, ticket: StepTicket) -> bool {
-        self.steps.get(&ticket).is_some_and(|step| self.is_added_before(step, self.last_end))
-    }
-
     /// Removes a step that returns to the handler.
     pub(crate) fn leave(&mut self, ticket: StepTicket) {
         match self.steps.remove(&ticket) {
             Some(step) if step.is_start => self.races.note_start(step.name),
             Some(step) => {
-                let end = self.ends.by_name.get(&step.name).copied();
-                (self.is_order_stored, self.newest_at_outcome) = (end.is_some(), self.newest);
-                self.races.note_return(step.name, end.and_then(|end| end.time));
+                (self.is_order_stored, self.newest_at_outcome) =
+                    (self.ends.by_name.contains_key(&step.name), self.newest);
+                self.races.note_return(step.name);
             }
             None => {}
         }
@@ -252,7 +235,7 @@ impl OpenSteps {
     /// Notes that the handler has dropped this step in reaction to the last outcome.
     pub(crate) fn note_loser(&mut self, ticket: StepTicket) {
         if let Some(step) = self.steps.get(&ticket).filter(|step| ticket <= self.newest_at_outcome && !step.is_start) {
-            self.races.note_loser(&step.name, self.ends.by_name.get(&step.name).map_or(0, |end| end.order));
+            self.races.note_loser(&step.name);
         }
     }
 
@@ -264,24 +247,6 @@ impl OpenSteps {
         if let Some(winner) = steps.get(&ticket) {
             self.races.waive_unless_open(&winner.name, |loser| steps.values().any(|step| step.name == loser));
         }
-    }
-
-    /// Lets a held step begin, and returns true. Returns false if the step already has an outcome. The step is held
-    /// again as soon as it gets an outcome.
-    pub(crate) fn begin_held(&mut self, ticket: StepTicket) -> bool {
-        let Some(step) = self.steps.get_mut(&ticket).filter(|step| !self.ends.by_name.contains_key(&step.name)) else {
-            return false;
-        };
-        step.phase = StepPhase::Active;
-        step.wake_for_roll_call();
-        true
-    }
-
-    /// Returns the reason why the handler must not await a held step.
-    pub(crate) fn contradiction_of(&self, ticket: StepTicket) -> Contradiction {
-        let loser = self.name(ticket);
-        let winner = self.races.winner_over(&loser).unwrap_or_default().to_owned();
-        Contradiction::Awaited { loser, winner }
     }
 
     /// Removes a step without counting that as a return, unlike `leave`.
@@ -345,11 +310,6 @@ impl OpenSteps {
         self.steps
             .values()
             .any(|step| step.phase == StepPhase::Active && step.missed_roll_calls < MISSED_ROLL_CALLS_MAX)
-    }
-
-    /// Returns true if an open step has ended in the stored order.
-    pub(crate) fn has_finished(&self) -> bool {
-        self.steps.values().any(|step| self.ends.by_name.contains_key(&step.name))
     }
 
     pub(crate) fn has(&self, phase: StepPhase) -> bool {
@@ -417,10 +377,11 @@ impl OpenSteps {
         let live = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
         let eligible = || live().filter(|(_, step)| !self.is_held(step));
 
-        // Choose the candidate.
-        let lowest_ranked = eligible().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min();
-        let Some((rank, candidate)) = lowest_ranked else {
-            return if eligible().any(|(_, step)| step.phase == StepPhase::Beginning) {
+        // Choose the candidate. A start that waits for the permission to begin comes after the other starts.
+        let is_beginning = |step: &OpenStep| step.phase == StepPhase::Beginning;
+        let ranked = eligible().filter_map(|(ticket, step)| Some((self.rank(step)?, is_beginning(step), *ticket)));
+        let Some((rank, _, candidate)) = ranked.min() else {
+            return if eligible().any(|(_, step)| is_beginning(step)) {
                 NextStepEvent::Begin
             } else {
                 let held = live().find(|(_, step)| self.is_held(step)).filter(|_| !self.has_active());
@@ -459,7 +420,7 @@ impl OpenSteps {
     pub(crate) fn proceed(&mut self, next: NextStepEvent) -> bool {
         // A position above zero means that the step returns in the stored order.
         if let NextStepEvent::Return(ticket, 1..) = next {
-            self.last_end = self.ends.by_name[&self.steps[&ticket].name];
+            self.last_end = self.ends.by_name[&self.steps[&ticket].name].order;
         }
         let (changes, mut has_woken) = (self.changes, false);
         // The names, such as signals, for which earlier steps are about to wait.

@@ -99,6 +99,8 @@ struct SharedTaskCx {
     step_key_prefix: Option<String>,
     journal: OnceLock<Box<StepJournal>>,
     pauses_on_errors: AtomicBool,
+    /// True if a command runs the task's steps, so that the journal does not see them.
+    has_script: AtomicBool,
     /// True if the handler has called [`TaskCx::cancelled`].
     watches_cancellation: AtomicBool,
     /// Cancelled when the processes of the attempt have freed its resources.
@@ -147,9 +149,12 @@ impl TaskCx {
 
         // The idempotency key of the task is derived from its parent's step, or chosen by the submitter.
         let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
-        let given_key = child_key.or_else(|| grant.once_key.clone());
         let key_or_default =
             |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
+        // A replay has the key of its original, unless steps were undone.
+        let original = run.options.resumes.as_ref().filter(|_| run.options.inherits_key);
+        let inherited_key = original.map(|first| key_or_default(first.once_key.as_deref(), first.task));
+        let given_key = child_key.or(inherited_key).or_else(|| grant.once_key.clone());
 
         // `resumes` names an earlier task whose step keys this task reuses, for example the original of a replay.
         // `key_round` counts the earlier tasks with this key whose steps were undone. Undone work must be done again,
@@ -178,6 +183,7 @@ impl TaskCx {
             step_key_prefix,
             journal,
             pauses_on_errors,
+            has_script: AtomicBool::new(false),
             watches_cancellation,
             freed,
         });
@@ -247,6 +253,15 @@ impl TaskCx {
         self.shared.pauses_on_errors.load(Ordering::SeqCst)
     }
 
+    /// Notes that a command runs the task's steps, with `tenure step`.
+    pub(crate) fn note_script(&self) {
+        self.shared.has_script.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn has_script(&self) -> bool {
+        self.shared.has_script.load(Ordering::SeqCst)
+    }
+
     /// Makes a panic or a retryable error in this attempt [pause](TaskError::pause) the task, so that the task never
     /// runs out of retries. This does not affect [`TaskError::fatal`], [`TaskError::retry_after`] or the retries of a
     /// step.
@@ -295,7 +310,8 @@ impl TaskCx {
 
     /// Returns an idempotency key that is the same in all attempts of this task. You can send it in the
     /// `Idempotency-Key` header of a payment request, for example. It is the key that the submitter set or, if there is
-    /// none, a combination of the cluster's name and the task's id.
+    /// none, a combination of the cluster's name and the task's id. A replay has the key of the task that it replays,
+    /// unless steps of that task were undone.
     ///
     /// The key of a child task is derived from the parent's step, the child's position and the child's input. It stays
     /// the same when the parent is replayed, unless steps of the child or of one of its ancestors were undone.

@@ -52,6 +52,8 @@ pub struct TaskError {
     fault: ErrorCause,
     /// The cause that clients see in the field `failure` of the task.
     cause: Option<FailureCause>,
+    /// The reason for which the task pauses, if this error would otherwise end it.
+    final_pause: Option<Box<str>>,
 }
 
 /// The cause of an error. Only failed work is a reason to undo steps.
@@ -94,6 +96,7 @@ impl TaskError {
             step: None,
             fault: ErrorCause::Work,
             cause: None,
+            final_pause: None,
         }
     }
 
@@ -226,6 +229,18 @@ impl TaskError {
     #[must_use]
     pub fn failure_cause(&self) -> Option<FailureCause> {
         self.cause
+    }
+
+    /// Makes the task pause for this reason, instead of failing permanently. Its retries are used first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pausing_if_final(self, why: String) -> Self {
+        Self { final_pause: Some(why.into()), ..self }
+    }
+
+    /// Returns the argument of [`Self::pausing_if_final`].
+    pub(crate) fn final_pause(&self) -> Option<&str> {
+        self.final_pause.as_deref()
     }
 
     /// Creates the error that a step has stored as its outcome. It is permanent, because a retry would read it again.

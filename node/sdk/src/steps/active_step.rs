@@ -14,8 +14,8 @@
 //! It shares the *journal* with the steps, which holds all that the attempt knows about them. `journal.open()` opens
 //! nothing: it returns the table of the open steps, which have begun and not yet returned.
 //!
-//! A *start* (`is_start`) is a step that only starts a child or a timer. It does not wait for the outcome, so it needs
-//! no permission to work.
+//! A *start* (`is_start`) is a step that only starts a child or a timer. It does not wait for the outcome, so it
+//! usually needs no permission to work.
 //!
 //! Read `run`, `claim_record` and `send` first. The later methods mostly word errors.
 //!
@@ -51,8 +51,8 @@ use protocol::state::{
 use protocol::text::abridged;
 use serde::Serialize;
 
-use super::dropped_signals::{Reopening, pause_before_work};
-use super::wins::{decide_race, store_wins};
+use super::missed::why_missed;
+use super::wins::store_wins;
 use super::withdrawals::{await_withdrawals, withdraw_waits};
 use crate::client::until_answered;
 use crate::error::Error;
@@ -78,8 +78,6 @@ pub(super) struct ActiveStep<'a> {
     pub(super) began_code: OnceLock<()>,
     /// Set if the step is a wait that may take a signal, or has taken one. Such a wait is withdrawn if it loses a race.
     may_take_signal: OnceLock<()>,
-    /// Set if a withdrawal, an operator or a replay has reset its stored record, so that the step happens again.
-    reopened: OnceLock<Reopening>,
     /// In a replay: the job with the children of the replayed task that this step continues.
     pub(super) former_job: OnceLock<Box<StepChildren>>,
     /// Set when the step has ended with an error, a timeout or failed children.
@@ -133,8 +131,8 @@ impl<'a> ActiveStep<'a> {
         open.note_checkpoint(cx.has_checkpoint());
         let ticket = open.enter(&name, is_start);
         let (began_code, may_take_signal, setback) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        let (reopened, former_job) = (OnceLock::new(), OnceLock::new());
-        Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, reopened, former_job, setback })
+        let former_job = OnceLock::new();
+        Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, former_job, setback })
     }
 
     /// Does the work of the step, and returns when it is the step's turn. After a halt, work that has begun is
@@ -175,39 +173,43 @@ impl<'a> ActiveStep<'a> {
 
     /// Claims the name of the step, and returns its stored record if an earlier attempt has reached it. If no outcome
     /// is stored, this first waits until the driver allows new work to begin.
-    ///
-    /// There are three layers: this method checks that no received signal is lost, `claim_unchecked` waits until new
-    /// work may begin, and `find` reserves the name and looks up the record.
+    /// A new step pauses the task if the attempt has missed a stored one.
     pub(super) async fn claim_record(&self) -> Option<StepRecord> {
-        let known = self.claim_unchecked().await;
-        // Work is new if no earlier attempt has begun the step, or if the step's code must run again.
-        let is_new_work = known.as_ref().is_none_or(|record| record.kind == StepKind::Run && !is_finished(record));
-        // Suppose that an earlier attempt has received a signal, and changed code begins new work without reaching that
-        // wait. The signal would be lost, so the task pauses instead.
-        if is_new_work && let Some(pause) = pause_before_work(self) {
-            return self.halt(pause).await;
+        let known = self.await_permission().await;
+        if known.is_none()
+            && let Some(why) = why_missed(self.cx, || format!("begins the step {}", quoted(&self.name)))
+        {
+            return self.halt(TaskError::pause(why)).await;
         }
+        self.prepare_work(known).await
+    }
+
+    /// Like [`Self::claim_record`], for `TaskCx::patched`, which is meant to precede stored steps.
+    pub(super) async fn claim_patch(&self) -> Option<StepRecord> {
+        self.prepare_work(self.await_permission().await).await
+    }
+
+    /// Returns the step's record, once the step may begin if it has work to do.
+    async fn await_permission(&self) -> Option<StepRecord> {
+        let known = self.find().await;
+        // A new start needs the permission only to let concurrent branches reach their stored steps first.
+        let must_wait = if self.is_start {
+            known.is_none() && self.cx.journal().missed().is_some()
+        } else {
+            !known.as_ref().is_some_and(is_finished)
+        };
+        if must_wait {
+            self.wait_in_phase(StepPhase::Beginning).await;
+        }
+        self.cx.journal().open().races.decide();
         known
     }
 
-    /// Like [`Self::claim_record`], but does not pause the task if a received signal would be lost.
-    ///
-    /// `TaskCx::patched`, with which changed code keeps older tasks on their old path, calls this directly. It is the
-    /// remedy for that pause, so it must not cause the pause itself.
-    pub(super) async fn claim_unchecked(&self) -> Option<StepRecord> {
-        let known = self.find().await;
-        // `Beginning` is the phase in which a step without an outcome waits for the driver's permission to work.
-        if !self.is_start && !known.as_ref().is_some_and(is_finished) {
-            self.wait_in_phase(StepPhase::Beginning).await;
-        }
-
-        // A step without a record always has work to do. A stored one has work if it lacks an outcome, unless it is a
-        // start, whose record shows that it has done its part.
-        let has_work_to_do = known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record));
-        if has_work_to_do {
-            // Before that work, store the winners of the races that the handler has decided, and withdraw the waits
-            // that it has dropped, so that they take no further signal.
-            decide_race(self.cx.journal());
+    /// If the step has work to do, first stores the winners of the races that the handler has decided, and withdraws
+    /// the waits that it has dropped, so that they take no further signal.
+    async fn prepare_work(&self, known: Option<StepRecord>) -> Option<StepRecord> {
+        // The record of a start shows that it has done its part.
+        if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
             self.stop_if_halted().await;
             let stored = store_wins(self.cx).await;
             self.value_or_halt(stored).await;
@@ -233,9 +235,6 @@ impl<'a> ActiveStep<'a> {
         // cluster allows to be withdrawn is treated like a new wait for a signal.
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
             self.may_take_signal.get_or_init(|| ());
-        }
-        if let Some(reopening) = stored.as_ref().and_then(Reopening::of) {
-            self.reopened.get_or_init(|| reopening);
         }
         if let Some(job) = stored.as_ref().and_then(|record| record.former_job.clone()) {
             self.former_job.get_or_init(|| job);
@@ -325,11 +324,6 @@ impl<'a> ActiveStep<'a> {
     /// opening.
     pub(super) fn set_unsent_sources(&self, sources: Vec<String>) {
         self.cx.journal().open().set_unsent_sources(self.ticket, sources);
-    }
-
-    /// Returns the reason why its stored record was opened again, if it was.
-    pub(super) fn reopening(&self) -> Option<Reopening> {
-        self.reopened.get().copied()
     }
 
     /// Returns the name of another open step.
@@ -437,22 +431,13 @@ impl<'a> ActiveStep<'a> {
     /// every attempt decides in the same way. Otherwise the attempt cannot end normally.
     fn abandon(&self, phase: StepPhase) {
         let (journal, name) = (self.cx.journal(), quoted(&self.name));
-        let (has_lost_race, is_order_stored, is_addition) = {
+        let (has_lost_race, is_order_stored) = {
             let open = journal.open();
-            (open.has_lost_race(self.ticket), open.is_order_stored(), open.is_overtaken_addition(self.ticket))
+            (open.has_lost_race(self.ticket), open.is_order_stored())
         };
-        // The first three branches handle a lost race. The other three handle a step that was dropped for another
-        // reason, such as a timeout around it.
-        if has_lost_race && is_addition {
-            // An *addition* is a step that a deployment has inserted in front of stored steps. The branch of those
-            // stored steps may have won the race in an earlier attempt, and have lost it in this one only because the
-            // new step has delayed it.
-            let why = format!(
-                "the new step {name} has lost a race that an earlier attempt decided otherwise; deploy code that skips \
-                 the step for such tasks with `patched`"
-            );
-            journal.halt(TaskError::suspended(Suspension::pause("", &why)));
-        } else if has_lost_race && is_order_stored {
+        // The first two branches handle a lost race. The other three handle a step that was dropped for another reason,
+        // such as a timeout around it.
+        if has_lost_race && is_order_stored {
             // The cluster has stored the order in which the winner ended, so every attempt decides this race alike. If
             // the loser is a wait for a signal, it must be withdrawn.
             journal.open().note_loser(self.ticket);
@@ -545,7 +530,7 @@ pub(super) fn quoted(name: &str) -> String {
 }
 
 /// Reads the stored steps, unless there certainly are none. Tries for as long as the attempt runs.
-async fn load_steps(cx: &TaskCx) -> Result<(), Error> {
+pub(super) async fn load_steps(cx: &TaskCx) -> Result<(), Error> {
     if !cx.has_steps() {
         return Ok(());
     }

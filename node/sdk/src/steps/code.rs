@@ -86,9 +86,10 @@ impl TaskCx {
     /// The following rules apply to all steps, including [sleeps](Self::sleep), [signals](Self::signal) and
     /// [child tasks](Self::map):
     ///
-    /// * Steps are identified by name, so you can change the handler's code while a task is waiting. A name has 1 to
-    ///   128 bytes and must be unique within the task; in a loop, add the index to the name. A task can have up to
-    ///   1,000 steps.
+    /// * Steps are identified by name. A name has 1 to 128 bytes and must be unique within the task; in a loop, add the
+    ///   index to the name. A task can have up to 1,000 steps.
+    /// * Before a task begins a new step, returns, fails or restarts, it must have reached all its stored steps.
+    ///   Otherwise it pauses. So use [`Self::patched`] to change code that a task has passed.
     /// * Await every step in the handler itself, not inside another step or in a spawned task.
     /// * Steps run concurrently in `join!`, `try_join!`, `join_all` and `select!`. The cluster stores the order in
     ///   which they finish, so every attempt sees the same order, and the same winner of a `select!`.
@@ -105,7 +106,8 @@ impl TaskCx {
     ///   cannot catch this. It happens at a wait, and when the code of a step without its own [retries](Step::retries)
     ///   returns a retryable error. Steps that are running concurrently finish first.
     /// * Once a task has stored a step, it [pauses](TaskError::pause) instead of failing if it exceeds a limit, breaks
-    ///   one of these rules, panics outside of a step, or cannot decode a stored value. Nothing is undone.
+    ///   one of these rules, panics outside of a step, or cannot decode a stored value. It also pauses if a
+    ///   retryable error between steps has used up its retries. Nothing is undone.
     ///
     /// # Errors
     ///
@@ -244,10 +246,7 @@ impl<T> Step<'_, T> {
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
     async fn outcome(self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
-        // Both calls reserve the step's name and return its stored record, if any. `claim_record` also pauses the task
-        // if changed code is about to skip a wait that has received a signal. `patched` is the remedy for that pause,
-        // so it skips this check.
-        let claimed = if self.is_patch { active.claim_unchecked().await } else { active.claim_record().await };
+        let claimed = if self.is_patch { active.claim_patch().await } else { active.claim_record().await };
         let stored = match claimed {
             // An earlier try has failed, and the delay before the next one has not passed yet.
             Some(record) if record.is_resting => Some(active.park(StepPhase::Parked).await),

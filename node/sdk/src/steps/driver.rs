@@ -55,19 +55,23 @@ use protocol::state::Suspension;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::active_step::{pause_beside_wait, quoted, warn_of_other_work};
-use super::dropped_signals::pause_before_end;
-use super::wins::{decide_race, pause_for};
+use super::missed::{check_ending, pause_at_loser};
 use super::withdrawals::withdraw_waits;
 use crate::handler::open_steps::{NextStepEvent, StepPhase};
 use crate::handler::slot::{Slot, SlotWait};
 use crate::handler::task::RawHandler;
-use crate::handler::task_cx::TaskCx;
+use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
 use crate::tasks::submit::PAUSE;
 
 /// Runs a handler for one attempt, and returns its result or the error that ends the attempt. The handler's future is
-/// dropped before this returns.
-pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes) -> Result<Bytes, TaskError> {
+/// dropped before this returns. `is_relayed` is true if an external worker runs the steps.
+pub(super) async fn drive(
+    handler: &dyn RawHandler,
+    cx: &TaskCx,
+    payload: Bytes,
+    is_relayed: bool,
+) -> Result<Bytes, TaskError> {
     let mut handler = handler.run(cx, payload);
     // The first step creates the journal. Until then, the handler is polled like any other future.
     let before_steps = poll_fn(|context| match handler.as_mut().poll(context) {
@@ -79,19 +83,23 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         // Boxed, because every attempt pays for the size of this future, and few have steps.
         Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
-    let Some(journal) = cx.begun_journal() else { return returned };
-
-    // The handler may have dropped the losers of a race just before it returned. `decide_race` notes that race, and
-    // halts the handler if it contradicts an earlier attempt.
-    if !returned.as_ref().is_err_and(TaskError::is_retryable) {
-        decide_race(journal);
+    let runs_stored_steps = cx.has_steps() && !is_relayed && !cx.has_script();
+    if cx.begun_journal().is_none() && !runs_stored_steps {
+        return returned;
     }
+
+    // The handler may have dropped the losers of a race just before it returned.
+    let journal = cx.journal();
+    journal.open().races.decide();
 
     // Choose how the attempt ends. The error of a halt replaces whatever the handler has returned. `lost_race` is set
     // if the handler has acted on a race whose order the cluster has not stored, so that the next attempt may decide it
     // differently. That error replaces a result, but not an error of the handler.
     let unrepeatable_race = journal.lost_race.get().filter(|_| returned.is_ok());
-    let ending = journal.halted_by().or(unrepeatable_race).cloned().map_or(returned, Err);
+    let mut ending = journal.halted_by().or(unrepeatable_race).cloned().map_or(returned, Err);
+    if cx.has_steps() && !cx.is_cancelled() {
+        ending = Box::pin(check_ending(cx, ending)).await;
+    }
 
     // If the task is done, or is suspended to wait or to restart, tell the cluster which waits the handler has dropped,
     // so that they take no further signal.
@@ -102,9 +110,6 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         Box::pin(withdraw_waits(cx)).await;
     }
 
-    // If this ending would drop a signal that the task has received, the task pauses instead.
-    let pause = Box::pin(pause_before_end(cx, ending.as_ref())).await;
-    let ending = pause.map_or(ending, Err);
     if ending.as_ref().is_err_and(|error| error.suspension().is_some() || error.is_retryable()) {
         // Another attempt follows, so leave the steps in the worker's cache for it.
         journal.hand_on(cx.client(), cx.task());
@@ -223,15 +228,10 @@ impl<'a> WorkflowDriver<'a> {
             return Poll::Pending;
         }
 
-        // The handler is at rest, so it has dropped all losers of a race. If that race contradicts an earlier attempt,
-        // `decide_race` halts the handler, and the next poll handles the halt.
+        // The handler is at rest, so it has dropped all losers of a race.
         self.self_woken_polls = 0;
         journal.open().note_rest();
-        decide_race(journal);
-        if journal.halted_by().is_some() {
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
+        journal.open().races.decide();
 
         // Count the clones of the waker that the handler has kept. The variables `poll_waker` and `waker` hold two of
         // the references. A handler that keeps waking itself counts as one further clone.
@@ -284,32 +284,38 @@ impl<'a> WorkflowDriver<'a> {
 
         // The handler is *behind* if it has not reached a stored step that must return before this event. Suppose that
         // one branch makes an HTTP request before its step `a`, and another branch has already reached `b`, which ended
-        // after `a`. Then `b` is delayed for up to `CATCH_UP`, so that the first branch can reach `a`.
-        let is_handler_behind = || journal.open().lacks_end_before(end_number);
-        let has_active = journal.open().has_active();
-        // A handler that awaits only the loser of a stored race (`Held`) contradicts that race, which pauses the task.
-        // To avoid that pause, the handler gets time to catch up even if it is not certain that it is busy.
-        let may_avert_pause = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
-        let may_catch_up = other_work == OtherWork::Certain || may_avert_pause;
-        if may_catch_up && !has_active && is_handler_behind() {
-            ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
+        // after `a`. Then `b` is delayed, so that the first branch can reach `a`.
+        let is_behind = other_work == OtherWork::Certain && {
+            let open = journal.open();
+            !open.has_active() && open.lacks_end_before(end_number)
+        };
+        // The loser of a stored race would pause the task, and so would new work if a step is missed. To avoid that
+        // pause, the handler gets more time, even if it is not certain that it is busy.
+        let may_pause = || match next {
+            NextStepEvent::Held(_) => true,
+            NextStepEvent::Begin => journal.missed().is_some(),
+            NextStepEvent::Return(ticket, _) => {
+                let is_new = journal.open().phase(ticket) == Some(StepPhase::Beginning);
+                is_new && journal.missed().is_some()
+            }
+            _ => false,
+        };
+        if is_behind || (other_work != OtherWork::None && may_pause()) {
+            let limit = if may_pause() || journal.missed().is_some() { BUSY_MAX } else { CATCH_UP };
+            ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(context));
         } else if end_number != UNORDERED {
-            // No delay is needed, so cancel a running timer. An elapsed timer stays: the missing step may have been
-            // removed from the code, and the attempt must not wait for it again before each later step.
+            // No delay is needed, so cancel a running timer. An elapsed timer stays: the code may skip the missing
+            // step, and the attempt must not wait for it again before each later step.
             self.catching_up.take_if(|timer| !timer.is_elapsed());
         }
 
         // Handle the effects of races, and then let the step proceed. A `ticket` identifies an open step.
         match next {
             NextStepEvent::Held(ticket) => {
-                // Only the loser of a stored race can proceed. If the handler is busy and has not reached the winner,
-                // it may just be slow, so the loser may begin, and is held again once it has an outcome. Otherwise the
-                // code contradicts the stored race, and the task pauses.
-                let has_begun = may_avert_pause && is_handler_behind() && journal.open().begin_held(ticket);
-                if !has_begun {
-                    let contradiction = journal.open().contradiction_of(ticket);
-                    journal.halt(pause_for(&contradiction));
-                }
+                // Only the loser of a stored race can proceed, so the code contradicts that race.
+                let open = journal.open();
+                let loser = open.name(ticket);
+                journal.halt(pause_at_loser(&loser, open.races.winner_over(&loser).unwrap_or_default()));
                 context.waker().wake_by_ref();
             }
             // This step may have won a race in an earlier attempt. If the loser's branch is still busy outside of
@@ -398,11 +404,11 @@ const AFTER_STORED_STEPS: u32 = u32::MAX;
 /// The longest time for which possible work outside of steps delays a suspension.
 const SUSPENSION_DELAY: Duration = Duration::from_secs(1);
 
-/// The time after which a task pauses if its handler is busy beside waits.
+/// The time after which a task pauses if its handler is busy beside waits, or on its way to a required step.
 const BUSY_MAX: Duration = Duration::from_secs(30);
 
-/// The longest time for which a busy handler delays an outcome because it has not reached an earlier step. A deployment
-/// may have removed that step, so an attempt waits this long only once.
+/// The longest time for which a busy handler delays an outcome because it has not reached an earlier step that
+/// it may skip. An attempt waits this long only once.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// The time between two reads for parked steps.

@@ -9,7 +9,7 @@
 //!
 //! | `ErrorCause` | meaning | the task pauses |
 //! |---|---|---|
-//! | `Work` | an ordinary failure | only if the handler has asked for pauses |
+//! | `Work` | an ordinary failure | if it is retryable, occurs between steps, and no retry is left |
 //! | `Bug` | a panic outside of steps, or a result that cannot be sent | if it has steps |
 //! | `Rule` | an exceeded limit or a broken rule | if it is part of a workflow |
 //! | `Outcome` | a step's code has run, but a mistake left its outcome unstored | if it is part of a workflow |
@@ -41,7 +41,7 @@ pub async fn run_handler(
     payload: Bytes,
     is_relayed: bool,
 ) -> Result<Bytes, TaskError> {
-    let error = match AssertUnwindSafe(drive(handler, cx, payload)).catch_unwind().await {
+    let error = match AssertUnwindSafe(drive(handler, cx, payload, is_relayed)).catch_unwind().await {
         Ok(Ok(output)) => match why_too_large(output.len(), cx.effects().size()) {
             Some(why) => TaskError::fatal(why).caused_by(ErrorCause::Bug),
             None => return Ok(output),
@@ -80,6 +80,9 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
     } else if should_pause(cx, &error, is_relayed).await {
         cx.log(error.message());
         pause_for(cx, &error)
+    } else if let Some(pause) = pause_instead_of_end(cx, &error).await {
+        cx.log(error.message());
+        pause
     } else {
         // Tell the cluster which step has caused the failure, if any, so that a replay knows what to repeat.
         blame_for(cx, &error).await;
@@ -108,6 +111,28 @@ async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool 
         // Any other mistake pauses only a task with steps. Only the cluster knows the steps of an external worker.
         _ => has_known_steps(cx) || (is_relayed && finds_steps(cx).await),
     }
+}
+
+/// Returns the pause that replaces the final failure of a task whose code has missed a step, or has failed between
+/// steps without saying that the error is fatal.
+async fn pause_instead_of_end(cx: &TaskCx, error: &TaskError) -> Option<Suspension> {
+    // The error of a step's code halts the handler. External workers and scripts have no journal.
+    let is_outside_of_steps = cx.begun_journal().is_some_and(|journal| journal.halted_by().is_none());
+    let pause = if is_outside_of_steps && error.is_retryable() && error.decline().is_none() && has_known_steps(cx) {
+        pause_for(cx, error)
+    } else {
+        Suspension::pause("", error.final_pause()?)
+    };
+    (cx.may_repeat && is_final(cx, error).await).then_some(pause)
+}
+
+/// Returns true unless the cluster confirms that another attempt can follow this failure.
+pub(super) async fn is_final(cx: &TaskCx, error: &TaskError) -> bool {
+    if !error.is_retryable() {
+        return true;
+    }
+    let explanation = Box::pin(cx.client().explain_task(cx.task())).await;
+    explanation.ok().and_then(|it| it.budget).is_none_or(|budget| budget.failures >= budget.retries)
 }
 
 /// Returns the pause for an error. An ordinary `pause` tries again periodically, so that corrected code continues the

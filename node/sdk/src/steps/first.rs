@@ -24,10 +24,8 @@ use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 use serde::de::DeserializeOwned;
 
 use super::active_step::{ActiveStep, quoted};
-use super::dropped_signals::{NewWait, pause_before_wait};
 use super::started::Started;
 use super::{hashed, order};
-use crate::handler::passage::PassedWait;
 use crate::handler::task::decode;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -121,22 +119,17 @@ impl<'a, E: Send + 'a> First<'a, E> {
     /// Runs the race as a step, and returns the winner's event, or `None` after the timeout.
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
         let active = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
-        // `opened_at` records which steps have returned to the handler so far. `find_or_begin_wait` needs it.
-        let (cx, opened_at, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
+        let sources = self.sources.clone();
         // Until the cluster has recorded this wait, later waits for the same sources are held back, so that waits
         // receive signals in the order in which the handler opened them.
         active.set_unsent_sources(sources.clone());
 
         let work = async {
-            let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, opened_at, until).await).await;
-            (PassedWait::of(&record), self.event_of_winner(&active, record).await)
+            let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, until).await).await;
+            self.event_of_winner(&active, record).await
         };
         // `run` does the work, and then waits until this step is the next one that may return to the handler.
-        let (passed, event) = active.run(work.boxed()).await;
-        // Note in the attempt's record of its steps that the handler has passed this wait. Later checks use that to
-        // find stored waits that changed code has skipped.
-        cx.journal().note_wait(&active.name, passed);
-        let Some(event) = event else { return Ok(None) };
+        let Some(event) = active.run(work.boxed()).await else { return Ok(None) };
         event.await.map(Some)
     }
 
@@ -173,12 +166,7 @@ impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
 }
 
 /// Returns the record of a wait for these sources, and begins the wait if it has none.
-async fn find_or_begin_wait(
-    active: &ActiveStep<'_>,
-    sources: &[String],
-    opened_at: NewWait,
-    until: When,
-) -> StepRecord {
+async fn find_or_begin_wait(active: &ActiveStep<'_>, sources: &[String], until: When) -> StepRecord {
     let fence = active.cx.fence();
     // A race whose only source has the name of the wait is a plain wait for that signal.
     let action = if sources == [active.name.as_str()] {
@@ -192,13 +180,7 @@ async fn find_or_begin_wait(
     // `claim_record` reserves the step's name in this attempt, and returns the record of an earlier attempt, if any.
     let record = match active.claim_record().await {
         Some(known) if !is_outdated(&known) => known,
-        Some(_) => active.send(action).await,
-        // The wait is new. If it takes the place of a stored wait that a deployment has renamed or removed, the signal
-        // of that wait would be lost, so the task pauses instead.
-        None => match pause_before_wait(active, opened_at, sources) {
-            Some(pause) => active.halt(pause).await,
-            None => active.send(action).await,
-        },
+        _ => active.send(action).await,
     };
     // The cluster has recorded the wait, so later waits for the same sources may begin.
     active.set_unsent_sources(Vec::new());

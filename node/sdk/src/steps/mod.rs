@@ -15,7 +15,7 @@
 //! | `driver`, `endings` | polling a handler, and reporting an attempt that ends without a result |
 //! | `wins`, `blame` | telling the cluster which step has won a race, and which steps a replay must repeat |
 //! | `withdrawals` | freeing the signals of waits that the handler has dropped or has not reached |
-//! | `dropped_signals` | pausing a task whose new code would lose a signal that it has received |
+//! | `missed` | pausing a task whose changed code leaves out a stored step |
 //! | `hashed`, `order` | the warning about a value whose order differs between attempts |
 //! | `requests`, `reruns` | the calls of clients, such as signals, and the warnings about the rerun of a step |
 //!
@@ -26,13 +26,13 @@
 
 mod active_step;
 mod blame;
-mod children;
+pub(crate) mod children;
 mod code;
 mod driver;
-mod dropped_signals;
 mod endings;
 mod first;
 mod hashed;
+mod missed;
 mod order;
 mod requests;
 mod reruns;

@@ -20,7 +20,7 @@ use crate::handler::task_cx::TaskCx;
 
 /// Withdraws the waits that the attempt does not await.
 pub(super) async fn withdraw_waits(cx: &TaskCx) {
-    while let Some(batch) = cx.journal().begin_withdrawals(cx.has_checkpoint(), |waits| send(cx, waits)) {
+    while let Some(batch) = cx.journal().begin_withdrawals(|waits| send(cx, waits)) {
         finish(cx, batch).await;
     }
 }

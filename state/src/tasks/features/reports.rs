@@ -273,6 +273,10 @@ impl Tasks {
                 if weight(state.len()) > room + freed {
                     return Err(full());
                 }
+                // An attempt that resumes from a new checkpoint skips the steps before it.
+                if self.reports.checkpoints.get(&id).is_none_or(|(_, known)| known != state) {
+                    self.workflows.waive_steps(id, |_| true);
+                }
                 self.reports.set_checkpoint(id, step.grant(), state.clone());
             }
             AttemptReport::Output(output) => {

@@ -19,19 +19,19 @@ use crate::handler::outputs::{OutputFiles, OutputStream};
 use crate::tasks::output_reader;
 
 /// Loads the output files of one step's children.
-pub(super) struct Commands<'a> {
+pub(crate) struct Commands<'a> {
     client: &'a Client,
     /// The number of bytes that it may still load.
     bytes_left: u64,
 }
 
 impl<'a> Commands<'a> {
-    pub(super) fn new(client: &'a Client) -> Self {
+    pub(crate) fn new(client: &'a Client) -> Self {
         Self { client, bytes_left: LOADED_MAX }
     }
 
     /// Puts the files of a child into its result, if it is a command that has succeeded.
-    pub(super) async fn complete(&mut self, child: &mut TaskView) -> Result<(), Error> {
+    pub(crate) async fn complete(&mut self, child: &mut TaskView) -> Result<(), Error> {
         if child.kind == exec::KIND
             && let TaskState::Done { output, .. } = &mut child.state
             && let Some(cut) = Cut::parse(output)

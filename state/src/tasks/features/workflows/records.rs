@@ -163,6 +163,10 @@ numbered! {
         /// The job of [`Self::former_children`], from which a worker can read their inputs. Its `total` counts the
         /// children that were submitted. Only in responses.
         45 => pub former_job: Option<Box<StepChildren>>,
+        /// True if an attempt must reach it before that attempt begins a new step or ends the round. It is false for a
+        /// patch, a withdrawn wait, a step from before a checkpoint, a step that follows one which a rerun or a replay
+        /// repeats, and a step of old data.
+        46, V12 => pub is_required: bool,
     }
 }
 

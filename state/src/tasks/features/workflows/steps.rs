@@ -8,7 +8,8 @@
 //! `State::change_step` dispatches each action. Sleeps, signals and children are handled in the neighbouring files. The
 //! actions in this file work on a copy of the step: `reach_step` returns the copy, `admit_step` checks the limits and
 //! the quota, and `Workflows::put` stores it. A step is *reached* once an attempt has come to it, which sets `began`.
-//! It can exist earlier, because a client may send a signal ahead of the wait.
+//! It can exist earlier, because a client may send a signal ahead of the wait. From then on the step is *required*: a
+//! worker pauses the task if changed code leaves the step out (W29). `waive_steps` lifts that requirement.
 //!
 //! The steps of accepted tasks may exceed the quota by a margin, as their results may. Otherwise parents could fill the
 //! cluster, and leave no capacity for the children that they need in order to finish. The children of a task without a
@@ -225,6 +226,8 @@ impl Tasks {
         stored.record.end(outcome, step.time);
         // The step has ended, so any delay before a further try is cleared.
         (stored.until, stored.record.is_patch) = (None, is_patch);
+        // The code may drop a patch once no task takes its old branch.
+        stored.record.is_required &= !is_patch;
         if self.rules.records_written_keys() {
             // The step remembers the hashes of the keys that its effects set or remove.
             stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
@@ -266,10 +269,15 @@ impl Tasks {
     pub(super) fn reach_step(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
         let unreached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
         let mut record = match unreached.map(|stored| &stored.record) {
-            None => return self.workflows.open(target, kind),
+            None => {
+                let mut stored = self.workflows.open(target, kind)?;
+                stored.record.is_required |= stored.record.began.is_none() && self.rules.requires_steps();
+                return Ok(stored);
+            }
             Some(unreached) if unreached.kind == kind => unreached.clone(),
             Some(unreached) => unreached.reopened_as(kind),
         };
+        record.is_required = self.rules.requires_steps();
         if self.rules.orders_early_signals() {
             // The step got its number when the client's request created it, which is too early. `reached_after` records
             // where it belongs: after the steps that exist at this moment. For example, a signal that was stored as
@@ -366,6 +374,14 @@ impl Workflows {
     pub(super) fn check_values(&self, task: TaskId, added: usize) -> Result<(), Refused> {
         let all = self.size(task).bytes + added;
         require(all <= MAX_STEP_VALUES, RefusalCode::LARGE_STEPS, all as u64)
+    }
+
+    /// Lets later attempts skip the stored steps of a task that `may_skip` selects (W29).
+    pub(in crate::tasks) fn waive_steps(&mut self, task: TaskId, may_skip: impl Fn(&StepRecord) -> bool) {
+        let steps = self.steps_after(task, "").filter(|it| it.record.is_required && may_skip(&it.record));
+        for stored in Vec::from_iter(steps.cloned()) {
+            self.edit(task, &stored.record.name, |it| it.record.is_required = false);
+        }
     }
 
     /// Stores a step, together with its undo task if one is given.

@@ -122,6 +122,8 @@ impl Tasks {
             self.workflows
                 .edit(task, name, |it| *it = StoredStep { record: it.record.reopened_as(it.record.kind), until: None });
         }
+        // Another outcome may lead the code past the later steps.
+        self.workflows.waive_steps(task, |later| later.position() > stored.record.position());
         Ok(())
     }
 
