@@ -134,9 +134,12 @@ pub(crate) enum Verb {
     ///
     /// If the command succeeds, its stdout is stored under the step's name, together with any effects that it wrote to
     /// TENURE_EFFECTS. Later attempts print the stored stdout without running the command or reading stdin. If the
-    /// command fails, `tenure step` exits with the command's exit code, and later attempts run the command again unless
-    /// you pass --keep-failure. A command that is stopped because `tenure step` received a signal counts as failed,
-    /// even if it exits with 0.
+    /// command fails, `tenure step` exits with the command's exit code. Later attempts run the command again, unless a
+    /// later step has begun: they then get the same failure. A command that is stopped because `tenure step` received a
+    /// signal counts as failed, even if it exits with 0.
+    ///
+    /// Before the script begins a new step or ends, it must have reached all its stored steps. Otherwise its task
+    /// pauses.
     ///
     /// An attempt can crash before the step is stored, so the command may run twice. The environment variable
     /// TENURE_STEP_KEY has the same value in every run of the step, so you can use it as an idempotency key.
@@ -160,7 +163,8 @@ pub(crate) enum Verb {
     /// Set concurrency limits and rate limits for tasks
     #[command(subcommand)]
     Limit(limit::Verb),
-    /// Run a worker for Python tasks or for any other program, list external workers, or drain a worker before a restart
+    /// Run a worker for Python tasks or for any other program, list external workers, or drain a worker before a
+    /// restart
     #[command(subcommand)]
     Worker(worker::Verb),
     /// Call durable actors; list, show and remove them; replay messages that failed

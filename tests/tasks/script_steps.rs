@@ -16,6 +16,9 @@ fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     a_script_that_is_killed_repeats_no_stored_step(&cluster);
     retries_and_replays_repeat_all_failed_steps_but_those_that_are_kept(&cluster);
     an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(&cluster);
+    a_script_that_misses_a_stored_step_pauses(&cluster);
+    the_script_of_an_outside_worker_pauses_too(&cluster);
+    a_skipped_step_fails_a_task_that_returns_files(&cluster);
     the_step_of_an_outside_worker_is_undone(&cluster);
     an_undo_command_has_the_variables_of_its_task_and_fails_at_others(&cluster);
     the_command_of_a_step_gets_a_signal_once(&cluster);
@@ -49,7 +52,7 @@ fn a_script_that_is_killed_repeats_no_stored_step(cluster: &TestCluster) {
     let task = cluster.submit_script(&format!("export TENURE='{BINARY}' RUNS='{}'{SCRIPT}", runs.path().display()));
     let waited = ask(cluster, &["task", "wait", &task]);
     assert_eq!(waited.stdout, b"1\nin\n\xff", "{}", err(&waited));
-    for words in ["number them", "inside another one", "more than the 256 KiB"] {
+    for words in ["number them", "`outer` has failed permanently", "more than the 256 KiB"] {
         assert!(err(&waited).contains(words), "{}", err(&waited));
     }
     assert_eq!(runs.lines(), ["fetch", "large", "unread", "load", "load"]);
@@ -78,23 +81,22 @@ fn with_flaky_steps(runs: &Path, script: &str) -> NewTask {
 
 /// Scripts, the commands that they run in two attempts and a replay, and the output of that replay.
 const FALLBACKS: [(&str, &str, &str); 6] = [
-    ("step a 3 || rc=1; step b 1; exit $rc", "a b a a", "a b"),
+    ("step a 3 --rerun || rc=1; step b 1; exit $rc", "a b a a", "a b"),
     ("step card 2 --keep-failure", "card card", "card"),
-    ("step card 2 --keep-failure || { echo $?; step wallet 3; }", "card wallet wallet wallet", "card 7 wallet"),
+    ("step card 2 || { echo $?; step wallet 3; }", "card wallet wallet wallet", "card 7 wallet"),
     ("step card 2 --keep-failure || step wallet 2 --keep-failure", "card wallet wallet", "card wallet"),
     // The script dies during `wallet`.
     (
-        r#"step card 2 --keep-failure || "$TENURE" step wallet -- sh -c '
+        r#"step card 2 || "$TENURE" step wallet -- sh -c '
             echo wallet >> "$RUNS"; [ $(grep -cx wallet "$RUNS") = 3 ] || kill -s KILL -- -$0' $$"#,
         "card wallet wallet wallet",
         "card",
     ),
     // The first run of `large` prints more than a step keeps.
     (
-        r#""$TENURE" step large -- sh -c 'grep -qs large "$RUNS" || seq 90000; echo large >> "$RUNS"' > /dev/null
-            rc=$?; step b 1; exit $rc"#,
-        "large b large",
-        "b",
+        r#""$TENURE" step large -- sh -c 'grep -qs large "$RUNS" || seq 90000; echo large >> "$RUNS"' > /dev/null"#,
+        "large large",
+        "",
     ),
 ];
 
@@ -111,7 +113,7 @@ fn retries_and_replays_repeat_all_failed_steps_but_those_that_are_kept(cluster: 
 
 fn an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(cluster: &TestCluster) {
     let runs = cluster.ledger("alerts");
-    let script = "step dump 2 --keep-failure || { step alert 1; exit 1; }";
+    let script = "step dump 2 || { step alert 1; exit 1; }";
     let task = cluster.submit(NewTask { retries: Some(0), ..with_flaky_steps(runs.path(), script) });
     assert_eq!(cluster.ended(&task).state, TaskState::Failed);
     let kept = ask(cluster, &["task", "replay", &task, "-o", "name"]);
@@ -120,6 +122,58 @@ fn an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(cluster: &TestC
     let again = ask(cluster, &["task", "replay", &out(&kept), "--from-step", "dump", "-o", "name"]);
     assert_eq!(cluster.ended(&out(&again)).state, TaskState::Done);
     assert_eq!(runs.lines(), ["dump", "alert", "dump"]);
+}
+
+/// Returns a script that pays by cheque and fails, runs `changed` in its second attempt, and then succeeds.
+fn changed_in_second_attempt(changed: &str) -> String {
+    format!("case $TENURE_ATTEMPT in *#2) step order 1; {changed};; *) step order 1; step cheque 1;; esac")
+        + r#"; [ "${TENURE_ATTEMPT#*#}" != 1 ]"#
+}
+
+fn pause_of(cluster: &TestCluster, task: &str) -> String {
+    let why = || {
+        let found: Value = serde_json::from_str(&out(&ask(cluster, &["task", "get", task, "-o", "json"]))).ok()?;
+        found["pause"]["why"].as_str().map(str::to_owned)
+    };
+    cluster.until("the task pauses", || why().is_some());
+    why().expect("it pauses for a minute")
+}
+
+fn a_script_that_misses_a_stored_step_pauses(cluster: &TestCluster) {
+    let changes = [
+        (r#"step transfer 1 || echo fallback >> "$RUNS""#, "begins the step `transfer`"),
+        ("exit 0", "ends"),
+        ("exit 1", "fails"),
+    ];
+    for (number, (changed, event)) in changes.into_iter().enumerate() {
+        let runs = cluster.ledger(&format!("changed-{number}"));
+        let script = with_flaky_steps(runs.path(), &changed_in_second_attempt(changed));
+        let task = cluster.submit(NewTask { retries: Some(1), ..script });
+        let why = pause_of(cluster, &task);
+        assert!(why.contains(&format!("the script {event} without reaching the stored step `cheque`")), "{why}");
+        assert!(ask(cluster, &["task", "resume", &task]).status.success());
+        assert_eq!(cluster.ended(&task).state, TaskState::Done);
+        assert_eq!(runs.lines(), ["order", "cheque"]);
+    }
+}
+
+fn the_script_of_an_outside_worker_pauses_too(cluster: &TestCluster) {
+    let script = format!(r#"step() {{ "$0" step $1 -- true; }}; {}"#, changed_in_second_attempt("exit 0"));
+    let mut worker = command(&["worker", "exec", "pay", "--", "sh", "-c", &script, BINARY], cluster.processes.folder());
+    worker.env("TENURE_NODES", cluster.processes.https().join(",")).stdin(Stdio::null());
+    let _worker = Running(worker.spawn().expect("the binary is there"));
+    let task = cluster.submit(NewTask { queue: true, ..NewTask::new("pay", &()) });
+    assert!(pause_of(cluster, &task).contains("ends without reaching the stored step `cheque`"));
+    assert!(ask(cluster, &["task", "resume", &task]).status.success());
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
+}
+
+fn a_skipped_step_fails_a_task_that_returns_files(cluster: &TestCluster) {
+    let script = r#""$0" step align -- touch aligned; touch summary; [ -n "$TENURE_PREVIOUS" ]"#;
+    let order = json!({ "command": ["sh", "-c", script, BINARY], "return": ["."] });
+    let ended = cluster.ended(&cluster.submit(NewTask::new("exec", &order)));
+    assert_eq!(ended.state, TaskState::Failed);
+    assert!(ended.message.as_deref().is_some_and(|why| why.contains("`align` was skipped")), "{:?}", ended.message);
 }
 
 fn the_step_of_an_outside_worker_is_undone(cluster: &TestCluster) {

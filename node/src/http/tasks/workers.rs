@@ -230,8 +230,17 @@ async fn fail(
 ) -> HandlerResult<RecordedAttempt> {
     let record_refusal = state.refusal_recorder(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
-    let FailAttempt { attempt, fence, message, retry, retry_after_ms, not_started, output, output_encoding } =
-        read(body, example).inspect_err(&record_refusal)?;
+    let FailAttempt {
+        attempt,
+        fence,
+        message,
+        retry,
+        retry_after_ms,
+        not_started,
+        pause_if_final,
+        output,
+        output_encoding,
+    } = read(body, example).inspect_err(&record_refusal)?;
     let (attempt, fence) = (parse_attempt(&attempt).inspect_err(&record_refusal)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
     // Nodes of earlier versions would record the decline for another worker than this node does.
@@ -242,11 +251,14 @@ async fn fail(
         (_, Some(delay_ms)) => TaskError::retry_after(Duration::from_millis(delay_ms), message),
         (_, None) => TaskError::retry(message),
     };
+    let may_pause = pause_if_final.is_some();
+    let error = if let Some(why) = pause_if_final { error.pausing_if_final(why) } else { error };
     let is_new = state.held(&id, attempt, fence).is_some()
         && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
     let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(FAILURE_WAIT)).await?;
     state.node.http_workers().before_answer(&id).await;
-    state.recorded(&view, attempt, is_declined || has_failed(&view, attempt))
+    let has_paused = may_pause && task_answer::was_suspended(&view, attempt.number);
+    state.recorded(&view, attempt, is_declined || has_paused || has_failed(&view, attempt))
 }
 
 /// Ends an attempt whose handler waits for a step, pauses its task, or restarts it with a new input.

@@ -42,6 +42,7 @@ use super::attempt_files::ExecAttemptFiles;
 use super::group::Io;
 use super::peak_usage::PeakUsage;
 use super::runner::{CommandRunner, paced};
+use super::step_files::ScriptFiles;
 use super::variables::Variables;
 use super::workspace::Workspaces;
 use super::written::Written;
@@ -148,6 +149,7 @@ impl ExecHandler {
     /// Runs the command of a task, unless this node declines it. If `may_pass_on` is true, the node also declines if
     /// it fails to prepare the command's workspace.
     async fn attempt(&self, cx: &TaskCx, payload: &Bytes, may_pass_on: bool) -> Result<Bytes, TaskError> {
+        cx.note_script();
         let exec: ExecPayload = crate::handler::task::decode(payload).map_err(|error| {
             TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
         })?;
@@ -188,8 +190,12 @@ impl ExecHandler {
         let command = self.command(&exec, Variables::at_node(cx).await, files)?;
 
         // Completes when the command must stop, and returns its grace period.
+        let (script, returns_files) = (files.script(), !exec.returned.is_empty());
         let stop = async {
-            cx.cancelled().await;
+            tokio::select! {
+                () = cx.cancelled() => {}
+                () = script.paused() => {}
+            }
             // The command gets four fifths of the attempt's grace period. The rest is for killing it and reporting.
             cx.grace() / 5 * 4
         };
@@ -204,7 +210,7 @@ impl ExecHandler {
         // Run the command. Meanwhile, watch its files for progress and for waits.
         let work = self.runner.execute(exec, command, io, stop);
         let ended_command = tokio::select! {
-            result = with_progress_reports(work, files, cx) => result?,
+            result = with_progress_reports(work, files, cx) => script.check_ending(result, returns_files)?,
             never = lend_slot(files) => match never {},
         };
 
@@ -265,6 +271,11 @@ impl ReportFiles {
             "files in the directory of TENURE_EFFECTS were emptied or removed; the node does this to large files when \
              its disk is short of space, so keep them elsewhere",
         ))
+    }
+
+    /// Returns the files of the command's steps.
+    pub(super) fn script(&self) -> ScriptFiles {
+        ScriptFiles::beside(&self.waiting)
     }
 
     /// Returns true if the command waits for other tasks.

@@ -143,10 +143,21 @@ impl Program {
         reports.log.close();
         result.map_err(|error| {
             let (message, retry) = (error.message().to_owned(), Some(error.is_retryable()));
+            let pause_if_final = error.final_pause().map(str::to_owned);
             let not_started = error.decline() == Some(true);
             let (output, output_encoding) = encoded(&error.into_output());
             let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
-            FailAttempt { attempt, fence, message, retry, retry_after_ms: None, not_started, output, output_encoding }
+            FailAttempt {
+                attempt,
+                fence,
+                message,
+                retry,
+                retry_after_ms: None,
+                not_started,
+                pause_if_final,
+                output,
+                output_encoding,
+            }
         })
     }
 
@@ -185,7 +196,14 @@ impl Program {
             // No guard has to keep the attempt's resources reserved.
             hold: None,
         };
-        let end = self.handler.runner.execute(exec, command, io, stop).await?;
+        let script = files.script();
+        let stop = async {
+            tokio::select! {
+                grace = stop => grace,
+                () = script.paused() => PAUSE_GRACE,
+            }
+        };
+        let end = script.check_ending(self.handler.runner.execute(exec, command, io, stop).await, false)?;
 
         // An external worker has no files, so it keeps only the end of a long stdout.
         if end.cut.stdout_bytes > 0 {
@@ -205,6 +223,9 @@ impl Program {
         Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects, warning: None })
     }
 }
+
+/// Time that a script gets to exit when one of its steps has asked for a pause.
+const PAUSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Time of one wait for output.
 const OUTPUT_WAIT: Duration = Duration::from_secs(60);

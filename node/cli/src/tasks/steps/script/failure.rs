@@ -1,6 +1,6 @@
-//! The failure that `--keep-failure` stores, as the detail of a step's error.
+//! The failure of a command, which is stored as the detail of its step's error.
 //!
-//! Suppose that a script runs `if tenure step check --keep-failure -- CMD`, and the command fails. Later attempts must
+//! Suppose that a script runs `tenure step card … || tenure step wallet …`, and `card` fails. Later attempts must
 //! take the same branch without running the command, so they need its exit code and its stdout.
 
 use api::types::{Encoding, Step, decoded};

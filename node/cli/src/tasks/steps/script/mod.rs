@@ -4,18 +4,18 @@
 //! prints the stored stdout of `make` instead of running it again.
 //!
 //! The step's *effects* are changes to keys and counters, which the command writes into the file that `TENURE_EFFECTS`
-//! names. `StepFiles` manages that file, and `AttemptScope` identifies the attempt from the script's environment.
+//! names. `StepFiles` manages that file and those that the steps of an attempt share, and `AttemptScope` identifies the
+//! attempt from the script's environment.
 //!
-//! To *blame* a step is to tell the cluster that the script is at this step, so that a replay runs it again if the
-//! attempt fails there. Suppose that `--keep-failure` has stored a failure of the step `test`. If the script fails
-//! right afterwards, a replay should run `test` again. But if the script handles the failure and calls the step
-//! `notify`, the blame moves to `notify`. A replay then keeps the failure of `test`, and takes the same branch.
+//! Suppose that a script runs `tenure step card … || tenure step wallet …`. The failure of `card` is only noted in a
+//! file at first, so that a retry can run the step again. But `wallet` stores that failure before it begins, and later
+//! attempts then take the same branch.
 //!
 //! # Invariants
 //!
-//! * The command does not run if its step is stored, or if its undo command could not be recorded.
-//! * A command that was told to stop stores nothing. Neither does one that fails, except with `--keep-failure`.
-//! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs.
+//! * The command does not run if its step is stored, or if the cluster could not be told of it. It does not run as a
+//!   new step if the script has missed a stored one.
+//! * The failure of a command is stored before the command of a later step runs, except with `--rerun`.
 //! * A command that has succeeded is stored, even if the reader of stdout has closed it. If the cluster cannot keep its
 //!   stdout or its effects, the step is stored as failed. So it does not run again, and no attempt continues with a
 //!   part of its value.
@@ -63,11 +63,10 @@ pub struct Args {
     /// Run the undo command only on nodes with this label, instead of the labels that the task needs; may be repeated
     #[arg(long, requires = "undo", value_parser = parse::label, value_name = "KEY=VALUE")]
     undo_needs: Vec<(String, String)>,
-    /// If the command fails, store its exit code and stdout, so that later attempts get the same failure without
-    /// running it
+    /// If the command fails, store its exit code and stdout immediately, and not only when a later step begins
     #[arg(long)]
     keep_failure: bool,
-    /// If the command fails, run it again in the next attempt. This is the default, and overrides --keep-failure
+    /// If the command fails, run it again in the next attempt, even if a later step has begun. Overrides --keep-failure
     #[arg(long)]
     rerun: bool,
     /// Command to run
@@ -82,35 +81,47 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let (scope, output) = (AttemptScope::read(|name| std::env::var(name).ok())?, &frame.output);
     // Reserve the step's name. The claim returns `None` if this attempt has already used it. The name becomes free
     // again when this process exits, unless `files.finish()` keeps it for the rest of the attempt.
-    let claimed = StepFiles::claim(&args.name)
-        .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
-    let files = claimed.ok_or_else(|| script_step::used_twice(&args.name))?;
+    let files = StepFiles::claim(&args.name).map_err(unwritten)?.ok_or_else(|| script_step::used_twice(&args.name))?;
+    if let Some(why) = files.why_paused() {
+        return Err(await_pause(why).await);
+    }
 
     // `record` sends the requests about the step's record in the cluster.
     let record = ScriptStep::new(&scope, &args.name, frame)?;
-    // If an earlier attempt has stored the step, repeat its stdout and exit code without running the command.
-    if let Some(stored) = record.finished().await? {
-        files.finish();
-        // The private directory is the attempt's workspace, which is removed when the attempt ends.
-        let private_directory = std::env::var_os(PRIVATE_DIRECTORY);
-        if stored.state == StepState::Done
-            && private_directory.is_some_and(|path| is_inside(Path::new("."), Path::new(&path)))
-        {
-            output.warning(&format!(
-                "the step `{}` is stored and does not run again, but any files that it wrote were removed with the \
-                 private directory of its attempt; create such files outside `tenure step`, or on shared storage",
-                args.name
-            ));
+    if !files.knows_required() {
+        files.note_required(&record.required().await?).map_err(unwritten)?;
+    }
+    match record.stored().await? {
+        None => pause_if_missed(&files).await?,
+        Some(stored) if stored.state == StepState::Pending => {}
+        // An earlier attempt has finished the step, so repeat its stdout and exit code without running the command.
+        Some(stored) => {
+            files.finish();
+            if stored.state == StepState::Done && is_in_private_directory() {
+                files.note_lost_files().map_err(unwritten)?;
+                output.warning(&format!(
+                    "the step `{}` is stored and does not run again, but any files that it wrote were removed with the \
+                     private directory of its attempt; create such files outside `tenure step`, or on shared storage",
+                    args.name
+                ));
+            }
+            let stdout = stored.output().or_else(|| CommandFailure::of(&stored)?.stdout());
+            let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
+            return exit_of(&stored, write_error, output);
         }
-        let stdout = stored.output().or_else(|| CommandFailure::of(&stored)?.stdout());
-        let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
-        return args.exit_of(&stored, write_error, &record, output).await;
+    }
+
+    // The script has continued after these failures, so later attempts must get them, too.
+    for (failed, detail) in files.earlier_failures().map_err(unwritten)? {
+        let failure: CommandFailure = serde_json::from_str(&detail).map_err(|error| unwritten(error.into()))?;
+        ScriptStep::new(&scope, failed.name(), frame)?.store_failure(&failure, Duration::ZERO).await?;
+        failed.finish();
     }
 
     // The command and its undo command get this key in `TENURE_STEP_KEY`.
     let key = scope.key(&args.name);
     // Tell the cluster that this step was reached, because the command may be interrupted after its side effect.
-    // Recording the undo command does that, and a step without one is blamed.
+    // Recording the undo command does that. A step without one is *blamed*, so a replay repeats it if it fails.
     if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
     } else {
@@ -125,22 +136,29 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         run_result.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot run the step: {error}")))?;
     let took = started_at.elapsed();
 
-    // Store its outcome.
+    // Store its outcome, or note its failure for a later step.
+    let note_failure = |exit: Exit, stdout: Option<&[u8]>| -> Result<Exit, Diagnostic> {
+        if !args.rerun {
+            files.note_failure(&CommandFailure::new(exit, stdout).detail()).map_err(unwritten)?;
+        }
+        Ok(exit)
+    };
     let (stored_or_signal, write_error) = match child_end {
         ChildEnd::Succeeded(printed) => {
             let store = record.store(success(&printed, &files)?, took);
             (with_grace(store, interrupts.next()).await, printed.write_error)
         }
-        ChildEnd::Failed(exit, printed) if args.keeps_failure() => {
+        ChildEnd::Failed(exit, printed) if args.keep_failure && !args.rerun => {
             // The command may have failed because its attempt is being stopped. That failure must not be stored as the
             // step's outcome.
             if tokio::time::timeout(SIGNAL_LAG, interrupts.next()).await.is_ok() {
-                return Ok(exit);
+                return note_failure(exit, printed.whole());
             }
             let failure = CommandFailure::new(exit, printed.whole());
             (with_grace(record.store_failure(&failure, took), interrupts.next()).await, None)
         }
-        ChildEnd::Failed(exit, _) | ChildEnd::Stopped(exit) => return Ok(exit),
+        ChildEnd::Failed(exit, printed) => return note_failure(exit, printed.whole()),
+        ChildEnd::Stopped(exit) => return note_failure(exit, Some(b"".as_slice())),
     };
     // The outer error is the exit code of a signal that arrived while the step was being stored.
     let stored = match stored_or_signal {
@@ -148,41 +166,51 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         Err(exit) => return Ok(exit),
     };
     files.finish();
-    args.exit_of(&stored, write_error, &record, output).await
+    exit_of(&stored, write_error, output)
+}
+
+/// Pauses the task if the script has missed a stored step. A background job may be about to reach that step, so the
+/// script gets some time.
+async fn pause_if_missed(files: &StepFiles) -> Result<(), Diagnostic> {
+    let begin = Instant::now();
+    while let Some(why) = files.why_missed() {
+        if begin.elapsed() >= CATCH_UP {
+            files.pause(&why).map_err(unwritten)?;
+            return Err(await_pause(why).await);
+        }
+        tokio::time::sleep(CATCH_UP_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Waits for the worker to stop the script, which must not mistake the pause for a failure of the step.
+async fn await_pause(why: String) -> Diagnostic {
+    tokio::time::sleep(STOP_TIMEOUT).await;
+    Diagnostic::new(Code::Conflict, why)
+}
+
+fn unwritten(error: io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Internal, format!("cannot use the files of the step: {error}"))
+}
+
+/// Returns the exit code of a stored step, which is the same in each attempt. `write_error` is a failure to print the
+/// step's stdout, which then determines the exit code.
+fn exit_of(step: &Step, write_error: Option<io::Error>, output: &Output) -> Result<Exit, Diagnostic> {
+    if step.state == StepState::Done {
+        return Ok(write_error.map_or(Exit::OK, |error| output.unwritten(&error)));
+    }
+    let why = format!("step `{}` has failed permanently: {}", step.name, step.error.as_deref().unwrap_or_default());
+    // A step that has failed for another reason than its command, such as too much stdout, has no exit code.
+    let Some(failure) = CommandFailure::of(step) else {
+        let hint = "later attempts do not run this step again; to run it again, replay the task from this step";
+        return Err(Diagnostic::new(Code::TaskFailed, why).hint(hint));
+    };
+    let loss = if failure.stdout().is_none() { "; its stdout is too long to keep" } else { "" };
+    output.note(why + loss);
+    Ok(Exit(failure.exit_code))
 }
 
 impl Args {
-    fn keeps_failure(&self) -> bool {
-        self.keep_failure && !self.rerun
-    }
-
-    /// Returns the exit code of a stored step, which is the same in each attempt.
-    async fn exit_of(
-        &self,
-        step: &Step,
-        write_error: Option<io::Error>,
-        record: &ScriptStep<'_>,
-        output: &Output,
-    ) -> Result<Exit, Diagnostic> {
-        // `write_error` is a failure to print the step's stdout, which then determines the exit code.
-        if step.state == StepState::Done {
-            return Ok(write_error.map_or(Exit::OK, |error| output.unwritten(&error)));
-        }
-        let why = format!("step `{}` has failed permanently: {}", step.name, step.error.as_deref().unwrap_or_default());
-        if !self.keeps_failure() {
-            // The script will probably fail with this error, and a replay must then run this step again.
-            record.blame().await?;
-            return Err(Diagnostic::new(Code::TaskFailed, why)
-                .hint("later attempts do not run this step again; to run it again, replay the task"));
-        }
-        // With `--keep-failure`, the script gets the command's stored exit code. A step that has failed for another
-        // reason, such as too much stdout, has no such code.
-        let Some(failure) = CommandFailure::of(step) else { return Err(Diagnostic::new(Code::TaskFailed, why)) };
-        let loss = if failure.stdout().is_none() { "; its stdout is too long to keep" } else { "" };
-        output.note(why + loss);
-        Ok(Exit(failure.exit_code))
-    }
-
     /// Returns the task of the undo command, if the user has named one.
     async fn undo_task(&self, key: &str, record: &ScriptStep<'_>) -> Result<Option<NewTask>, Diagnostic> {
         let Some(script) = &self.undo else { return Ok(None) };
@@ -190,14 +218,20 @@ impl Args {
         if let Some((label, _)) = self.undo_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--undo-needs has two values for `{label}`")));
         }
-        // The undo task inherits the settings with which this step's task was submitted. `folder(None)` is the current
-        // directory.
+        // A private directory is removed with its attempt. `folder(None)` is the current directory.
+        let current = if is_in_private_directory() { None } else { Some(folder(None)?) };
+        // The undo task inherits the settings with which this step's task was submitted.
         let mut declared = record.declared().await.map_err(script_step::unrecorded)?;
         if !needs.is_empty() {
             declared.needs = needs;
         }
-        Ok(Some(declared.undo_task(script, key, folder(None)?)))
+        Ok(Some(declared.undo_task(script, key, current)))
     }
+}
+
+/// Returns true if this process runs in the workspace of its attempt, which is removed when the attempt ends.
+fn is_in_private_directory() -> bool {
+    std::env::var_os(PRIVATE_DIRECTORY).is_some_and(|path| is_inside(Path::new("."), Path::new(&path)))
 }
 
 /// Returns true if both directories exist, and the first is the second or lies below it.
@@ -245,6 +279,15 @@ fn success<'a>(printed: &'a CapturedStdout, files: &StepFiles) -> Result<Success
 /// Time by which a command may see a signal before this process does. The command may then exit with 0 although its
 /// output is incomplete.
 const SIGNAL_LAG: Duration = Duration::from_millis(50);
+
+/// Time in which the other processes of a script must reach their stored steps, before a new step pauses the task.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
+/// Interval between two checks whether they have.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time for which a step waits to be stopped after it has asked for a pause.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for storing a finished step after a signal. A node sends SIGKILL after 1.6 s.
 const GRACE: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! The requests of `tenure step` about the record of its step.
 //!
-//! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored (`finished`).
+//! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored (`stored`).
 //! If it is not, that module records the undo command (`add_undo`), runs `make`, and stores the outcome (`store` or
 //! `store_failure`). Requests are repeated while the cluster does not respond, and also while it is full.
 //!
@@ -13,7 +13,8 @@ use api::diagnostic::{Code, Diagnostic, ErrorReason};
 use api::tasks::steps::{BLAME, LIST, STORE, UNDO};
 use api::tasks::{description, task};
 use api::types::{
-    BlameStep, NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, TaskQuery, decoded, millis,
+    BlameStep, NewStepUndo, NewTask, Step, StepKind, StepState, Steps, StepsQuery, StoreStep, TaskQuery, decoded,
+    millis,
 };
 use sdk::handler::exec::{ExecPayload, KIND};
 use serde::de::DeserializeOwned;
@@ -47,28 +48,40 @@ impl<'a> ScriptStep<'a> {
         Ok(Self { cluster: frame.cluster()?.also(scope.nodes.iter().cloned()), scope, name, frame })
     }
 
-    /// Returns the step with this name, if an attempt has reached it.
-    async fn read(&self, name: &str) -> Result<Option<Step>, Diagnostic> {
-        let query = StepsQuery { name: Some(name.to_owned()), ..StepsQuery::default() };
-        let page =
-            self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await;
-        // A signal or skip that was sent early under this name is ignored, because the step replaces it.
-        Ok(page.map_err(with_token_hint)?.steps.pop().filter(|step| step.is_reached))
+    /// Returns the names of the stored steps that this attempt must reach, in their order. A script can store
+    /// steps of other kinds only over HTTP, which leaves no marker.
+    pub(super) async fn required(&self) -> Result<Vec<String>, Diagnostic> {
+        let (mut query, mut steps) = (StepsQuery { values: Some(false), ..StepsQuery::default() }, Vec::new());
+        loop {
+            let page = self.list(&query).await?;
+            steps.extend(page.steps.into_iter().filter(|step| step.is_required && step.kind == StepKind::Run));
+            query.after = page.next;
+            if query.after.is_none() {
+                steps.sort_by_key(|step| step.number);
+                return Ok(steps.into_iter().map(|step| step.name).collect());
+            }
+        }
     }
 
-    /// Returns the step if an earlier attempt has finished it.
-    pub(super) async fn finished(&self) -> Result<Option<Step>, Diagnostic> {
-        let Some(step) = self.read(self.name).await? else { return Ok(None) };
+    async fn list(&self, query: &StepsQuery) -> Result<Steps, Diagnostic> {
+        let request = LIST.request(&self.scope.task, query);
+        self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), request).await.map_err(with_token_hint)
+    }
+
+    /// Returns the step if an attempt has begun it.
+    pub(super) async fn stored(&self) -> Result<Option<Step>, Diagnostic> {
+        let query = StepsQuery { name: Some(self.name.to_owned()), ..StepsQuery::default() };
+        // A signal or skip that was sent early under this name is ignored, because the step replaces it.
+        let Some(step) = self.list(&query).await?.steps.pop().filter(|step| step.is_reached) else { return Ok(None) };
         if step.kind != StepKind::Run {
             let why = format!("{} has a step `{}` of the kind `{}` already", self.scope.task, step.name, step.kind);
             return Err(Diagnostic::new(Code::Conflict, why).hint("give this step another name"));
         }
-        match step.state {
-            StepState::Pending => Ok(None),
-            // This same attempt has finished the step, so the script uses the name twice.
-            _ if self.scope.number == Some(step.attempt) => Err(used_twice(self.name)),
-            _ => Ok(Some(step)),
+        // If this same attempt has finished the step, the script uses the name twice.
+        if step.state != StepState::Pending && self.scope.number == Some(step.attempt) {
+            return Err(used_twice(self.name));
         }
+        Ok(Some(step))
     }
 
     /// *Blames* this step: tells the cluster that if the attempt fails at this point, a replay must run this step again
@@ -234,6 +247,6 @@ mod tests {
             credentials: CredentialArgs::default(),
         };
         let record = ScriptStep { cluster, scope: &scope, name: "pay", frame: &frame };
-        assert_eq!(record.finished().await.unwrap_err().message, "another refusal");
+        assert_eq!(record.stored().await.unwrap_err().message, "another refusal");
     }
 }

@@ -20,17 +20,16 @@ pub(super) struct Declared {
 }
 
 impl Declared {
-    /// Returns the task that runs `script` for the step with this key, which runs in the directory `current`.
-    pub(super) fn undo_task(self, script: &str, key: &str, current: PathBuf) -> NewTask {
-        let ExecPayload { mut env, folder, home, .. } = self.order;
+    /// Returns the task that runs `script` for the step with this key, in the step's directory `current`. Without a
+    /// directory, the undo command gets a private one.
+    pub(super) fn undo_task(self, script: &str, key: &str, current: Option<PathBuf>) -> NewTask {
+        let ExecPayload { mut env, home, .. } = self.order;
         env.insert(STEP_KEY.to_owned(), Word(key.into()));
-        // The undo task requires the step's directory only if the task itself named it. Any other directory is only
-        // preferred, because it may be a temporary directory of the script.
-        let folder = folder.filter(|folder| current == folder.0);
-        let preferred_folder = folder.is_none().then_some(Word(current.into()));
+        let folder = current.map(|current| Word(current.into()));
+        let returned = Vec::from_iter(folder.is_none().then(|| Word(".".into())));
         // Without `-u`, a variable that only the script had would turn `rm -rf /srv/$DB` into `rm -rf /srv/`.
         let command = ["sh", "-uc", script].map(|word| Word(word.into())).into();
-        let payload = ExecPayload { command, folder, env, preferred_folder, home, ..ExecPayload::default() };
+        let payload = ExecPayload { command, folder, env, returned, home, ..ExecPayload::default() };
         command_task(&payload, &NewTask { needs: self.needs, ..NewTask::default() })
     }
 }
@@ -45,12 +44,12 @@ mod tests {
     fn an_undo_command_inherits_the_variables_places_and_needs_of_its_task() {
         let order = r#"{"command": ["a"], "stdin": "b", "env": {"DB": "c"}, "folder": "/srv/", "home": "/home"}"#;
         let needs = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
-        for (current, field, folder) in [("/srv", "folder", "/srv/"), ("/other", "preferred_folder", "/other")] {
+        for (current, field, folder) in [(Some("/other"), "folder", json!("/other")), (None, "return", json!(["."]))] {
             let declared = Declared { order: serde_json::from_str(order).unwrap(), needs: needs.clone() };
-            let task = declared.undo_task("d", "t4/pay", current.into());
+            let task = declared.undo_task("d", "t4/pay", current.map(PathBuf::from));
             let env = json!({ "DB": "c", "TENURE_STEP_KEY": "t4/pay" });
             let mut expected = json!({ "command": ["sh", "-uc", "d"], "env": env, "home": "/home", "timeout_ms": 0 });
-            expected[field] = json!(folder);
+            expected[field] = folder;
             assert_eq!(task.needs, needs);
             assert_eq!(serde_json::from_str::<Value>(task.payload.unwrap().get()).unwrap(), expected);
         }
