@@ -202,7 +202,8 @@ fn fail_order_and_its_replay(cluster: &TestCluster) {
     cluster.until("the child is done", is_mailed);
     fs::write(&go, "").unwrap();
     cluster.ended(&order);
-    cluster.until("the order can be replayed", || ask(cluster, &["task", "replay", "order-17"]).status.success());
+    let replay = ["task", "replay", "order-17", "--repeat-step=mail"];
+    cluster.until("the order can be replayed", || ask(cluster, &replay).status.success());
     ask(cluster, &["task", "wait", "order-17"]);
     cluster.until("the hooks and undo tasks have ended", || cluster.is_idle());
 }

@@ -106,11 +106,11 @@ fn the_commands_lead_through_the_repair_of_a_pipeline() {
         ["KEY", "-", "-", "conv"]
     );
     has(err(&submit()), &format!("has failed; `tenure task replay {conv}`"));
-    has(err(&run(&format!("task replay {hasty}"))), &format!("`tenure task replay {conv} {hasty}`"));
+    has(err(&run(&format!("task replay {hasty}"))), &format!("the task needs {conv}, which has no result"));
 
     let (replayed, hint) = (run("task replay conv"), format!("`tenure task replay {report}`"));
     has(out(&replayed), "conv");
-    has(err(&replayed), &hint);
+    has(err(&replayed), &format!("`tenure task replay {report} {hasty}`"));
     has(out(&run(&format!("explain {report}"))), &hint);
     has(out(&run(&format!("task get {report}"))), &hint);
     has(err(&submit()), "it was replayed as");

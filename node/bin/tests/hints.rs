@@ -53,6 +53,7 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/src/http", &[""]),
     ("node/src", &["node"]),
     ("node/sdk/src/refusal.rs", &["schedule add"]),
+    ("node/sdk/src/tasks/replays.rs", &["task replay"]),
     ("node/sdk/src/start.rs", &["node"]),
     ("node/sdk/src/handler/exec", COMMAND_SUBMITTERS),
     ("node/api/src/secret_files.rs", &["node"]),

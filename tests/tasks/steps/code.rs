@@ -71,6 +71,7 @@ async fn values_errors_and_effects_are_stored_once(client: &Client) {
 /// Fails permanently in the first run of its second step.
 #[task]
 async fn pay(cx: &TaskCx) -> Result<(), TaskError> {
+    note("replayed key", cx.once_key());
     cx.step("reserve", |step| async { Ok(note("replay", step.once_key())) }).await?;
     cx.step("pay", |step| async {
         if note("replay", step.once_key()) == 1 { Err(TaskError::fatal("no money")) } else { Ok(()) }
@@ -84,6 +85,7 @@ async fn a_replay_keeps_the_steps_and_their_keys(client: &Client) {
     let replay = client.replay_tasks(&[task.id()]).await.unwrap()[0].task;
     client.task(replay).result().await.unwrap();
     assert_eq!(notes("replay"), ["reserve", "pay", "pay"].map(|step| format!("test/{}/{step}", task.id())));
+    assert_eq!(notes("replayed key"), [(); 2].map(|()| format!("test/{}", task.id())));
 }
 
 /// Breaks a rule, and tries to succeed nevertheless.
@@ -204,7 +206,6 @@ async fn deployed(cx: &TaskCx, case: String) -> Result<(), TaskError> {
     } else if case == "other kind" {
         cx.sleep("price", DAY).await?;
     } else {
-        cx.step("new", |_| async { Ok(()) }).await?;
         cx.step("price", |_| async { Ok("five".to_owned()) }).await?;
     }
     cx.sleep("rest", DAY).await

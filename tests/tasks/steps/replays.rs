@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure::prelude::*;
 use tenure::testing::Builder;
 
-use super::{DAY, note, notes, until_noted, until_paused, with_one_slot};
+use super::{DAY, details, note, notes, until, until_noted, until_paused, unwind, with_one_slot};
 
 /// Continues after its card is refused, and apologizes if it cannot ship.
 #[task]
@@ -28,10 +28,12 @@ async fn detour(cx: &TaskCx, case: String) -> Result<(), TaskError> {
 fn a_replay_repeats_the_step_that_ended_its_task_or_the_named_one() {
     with_one_slot(Builder::task::<detour>, async |client| {
         let mut task = client.submit::<detour>("detour".into()).retries(0).await.unwrap().id();
-        for _ in 0..2 {
-            client.task(task).result().await.unwrap_err();
-            task = client.replay_tasks(&[task]).await.unwrap()[0].task;
-        }
+        client.task(task).result().await.unwrap_err();
+        task = client.replay_tasks(&[task]).await.unwrap()[0].task;
+        client.task(task).result().await.unwrap_err();
+        let refusal = client.replay_tasks(&[task]).await.unwrap_err().to_string();
+        assert!(refusal.contains("try `ship` again") && refusal.contains("failure: `apology`;"), "{refusal}");
+        task = client.replay_tasks_keeping(&[task], ["apology"]).await.unwrap()[0].task;
         client.task(task).result().await.unwrap();
         assert_eq!(notes("detour"), ["card", "wallet", "wallet", "ship", "apology", "ship"]);
 
@@ -42,6 +44,55 @@ fn a_replay_repeats_the_step_that_ended_its_task_or_the_named_one() {
         let replay = client.replay_tasks_from_step(&[task], "card").await.unwrap()[0].task;
         client.task(replay).result().await.unwrap_err();
         assert_eq!(notes("named"), ["card", "wallet", "card", "ship", "apology"]);
+    });
+}
+
+/// Charges and then fails. New code has renamed the step that charges.
+#[task]
+async fn renamed(cx: &TaskCx) -> Result<(), TaskError> {
+    let name = if notes("renamed").is_empty() { "charge" } else { "charge card" };
+    cx.step(name, |_| async { Ok(note("renamed", "charged")) }).await?;
+    cx.step("ship", |_| async { Err(TaskError::fatal("no van")) }).await
+}
+
+#[test]
+fn a_replay_pauses_instead_of_repeating_a_renamed_step() {
+    with_one_slot(Builder::task::<renamed>, async |client| {
+        let task = client.submit::<renamed>(()).await.unwrap().id();
+        client.task(task).result().await.unwrap_err();
+        let replay = client.replay_tasks(&[task]).await.unwrap()[0].task;
+        let why = until_paused(client, replay).await.why;
+        assert!(why.contains("`charge card` without reaching the stored step `charge`"), "{why}");
+        assert_eq!(notes("renamed"), ["charged"]);
+    });
+}
+
+/// Pays and mails after a step that is undone, and fails the first time.
+#[task]
+async fn settled(cx: &TaskCx) -> Result<(), TaskError> {
+    cx.step("reserve", |_| async { Ok(()) }).undo::<unwind>(("released".into(), "reserve".into())).await?;
+    for name in ["payout", "mail"] {
+        cx.step(name, |_| async move { Ok(note("settled", name)) }).await?;
+    }
+    if note("settled ends", "") == 1 { Err(TaskError::fatal("no paper")) } else { Ok(()) }
+}
+
+#[test]
+fn a_replay_needs_a_decision_about_each_step_that_was_not_undone() {
+    with_one_slot(Builder::task::<settled>, async |client| {
+        let task = client.submit::<settled>(()).await.unwrap().id();
+        client.task(task).result().await.unwrap_err();
+        until(async || !details(client, task).await.is_closing).await;
+        let refusal = client.replay_tasks(&[task]).await.unwrap_err().to_string();
+        assert!(refusal.contains("keys: `mail`, `payout`;"), "{refusal}");
+        let refusal = client.replay_tasks_keeping(&[task], ["payout"]).await.unwrap_err().to_string();
+        assert!(refusal.contains("keys: `mail`;"), "{refusal}");
+        let refusal = client.replay_tasks_deciding(&[task], &["mail"], &["mail"]).await.unwrap_err().to_string();
+        assert!(refusal.contains("both keep and repeat"), "{refusal}");
+
+        let replay = client.replay_tasks_deciding(&[task], &["payout"], &["mail"]).await.unwrap()[0].task;
+        client.task(replay).result().await.unwrap();
+        assert_eq!(notes("settled"), ["payout", "mail", "mail"]);
     });
 }
 
@@ -67,7 +118,7 @@ fn the_steps_after_a_repeated_failure_do_not_hide_a_patch() {
     with_one_slot(Builder::task::<looked_up>, async |client| {
         let task = client.submit::<looked_up>("looked up".into()).retries(0).await.unwrap().id();
         client.task(task).result().await.unwrap_err();
-        let replay = client.replay_tasks(&[task]).await.unwrap()[0].task;
+        let replay = client.replay_tasks_keeping(&[task], ["notify"]).await.unwrap()[0].task;
         client.task(replay).result().await.unwrap();
         assert_eq!(notes("looked up"), ["lookup", "notify", "lookup", "screen"]);
     });

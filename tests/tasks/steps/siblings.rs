@@ -188,7 +188,7 @@ async fn both(cx: &TaskCx) -> Result<(), TaskError> {
 async fn a_replay_repeats_all_steps_that_failed_together(client: &Client) {
     let task = client.submit::<both>(()).await.unwrap();
     task.result().await.unwrap_err();
-    let replay = client.replay_tasks(&[task.id()]).await.unwrap()[0].task;
+    let replay = client.replay_tasks_keeping(&[task.id()], ["report"]).await.unwrap()[0].task;
     client.task(replay).result().await.unwrap();
     assert_eq!(notes("both").len(), 4);
 }

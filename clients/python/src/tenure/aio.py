@@ -244,12 +244,20 @@ class AsyncClient:
         *,
         from_step: str | None = None,
         keep_steps: str | Iterable[str] = (),
+        repeat_steps: str | Iterable[str] = (),
         resources: Resources | None = None,
         **changes: Unpack[Changes],
     ) -> Task:
         """Run a dead task again, as :meth:`tenure.Task.replay` does."""
         replay = self._task(task).replay
-        new = await self._call(replay, from_step=from_step, keep_steps=keep_steps, resources=resources, **changes)
+        new = await self._call(
+            replay,
+            from_step=from_step,
+            keep_steps=keep_steps,
+            repeat_steps=repeat_steps,
+            resources=resources,
+            **changes,
+        )
         return _for_async(new)
 
     async def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:

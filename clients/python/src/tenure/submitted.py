@@ -30,7 +30,6 @@ from ._http.polling import PENDING, Steps, end_of, poll, ready
 from ._http.threads import each_in_own_thread
 from ._submission.describe import resolve
 from ._submission.previews import preview
-from ._submission.replays import warnings_before_replay
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved
 from .attempts import Wait
@@ -115,6 +114,7 @@ class Task(Generic[R_co]):
         *,
         from_step: str | None = None,
         keep_steps: str | Iterable[str] = (),
+        repeat_steps: str | Iterable[str] = (),
         resources: Resources | None = None,
         **changes: Unpack[Changes],
     ) -> Task[R_co]:
@@ -125,18 +125,17 @@ class Task(Generic[R_co]):
         label or a header. The step ``from_step`` and all later steps run again, regardless of what they stored.
 
         If steps were undone, the replay repeats the first of them and all later steps, with new idempotency keys. That
-        includes finished steps without an undo task, such as a payout. Name those in ``keep_steps`` to keep their
-        values. Before the replay, a :class:`RuntimeWarning` lists the ones that you have not named. Another one lists
-        the failed undo tasks of the task and of its descendants, which you should replay first. A third lists the
-        steps that keep their values, although they ran after a failure that the replay repeats.
+        includes finished steps without an undo task, such as a payout. The replay is refused until each of these is
+        either in ``keep_steps``, which keeps its value, or in ``repeat_steps``. It is also refused until ``keep_steps``
+        names the steps that ran after a failure that the replay repeats, and if a dependency of the task has failed and
+        was not replayed.
 
         If ``keep_steps`` names a ``map`` or a ``call`` with failed children, only those children run again.
         """
-        kept = [keep_steps] if isinstance(keep_steps, str) else list(keep_steps)
         fields = changed_fields(changes, resources) | ({} if from_step is None else {"from_step": from_step})
-        fields |= {"keep_steps": kept} if kept else {}
-        for warning in warnings_before_replay(self._http, self.id, kept, from_step):
-            warnings.warn(warning, RuntimeWarning, stacklevel=2)
+        for field, names in (("keep_steps", keep_steps), ("repeat_steps", repeat_steps)):
+            if listed := [names] if isinstance(names, str) else list(names):
+                fields[field] = listed
         response = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
         [found] = response.json()["tasks"]
         if fields and not found["fresh"]:

@@ -173,13 +173,12 @@ class Jobs(RealCluster):
         with self.assertWarnsRegex(RuntimeWarning, "not applied"):
             assert dead.replay(priority=1).id == replay.id
 
-    def test_a_replay_without_a_needed_result_warns(self) -> None:
+    def test_a_replay_without_a_needed_result_is_refused(self) -> None:
         self.worker("--processes", "1")
         dead = self.client.submit("same", 7, needs={"disk": "ssd"}, deadline=timedelta(milliseconds=1))
         follower = self.client.submit("same", 8, after=[dead])
         self.assertRaises(tenure.TaskFailed, follower.result, 60)
-        with self.assertWarnsRegex(RuntimeWarning, f"without the result of {dead.id}"):
-            assert follower.replay().result(60) == 8
+        self.assertRaisesRegex(tenure.TenureError, f"needs {dead.id}, which has no result", follower.replay)
 
     def test_a_job_works_in_async_code(self) -> None:
         async def main() -> None:

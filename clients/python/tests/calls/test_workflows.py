@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import warnings
 from collections import defaultdict
 from unittest import mock
 
@@ -158,17 +157,15 @@ class Workflows(RealCluster):
         later = asyncio.run(send("second"))
         assert later.result(60) == "second" and later.status()["options"]["priority"] == 1
 
-    def test_a_replay_names_the_finished_steps_that_it_repeats_before_it_begins(self) -> None:
+    def test_a_replay_needs_a_decision_about_each_step_that_was_not_undone(self) -> None:
         task = self.failed(self.client.submit(transfer_funds, "cy"))
         GATES["cy"].set()
-        with warnings.catch_warnings():
-            warnings.filterwarnings("error", "the replay of", RuntimeWarning)
-            self.assertRaisesRegex(RuntimeWarning, "keys: `payout`, `fee`;", task.replay)
-            self.assertRaisesRegex(RuntimeWarning, "keys: `fee`;", task.replay, keep_steps="payout")
-            assert not task.status().get("replay")
-            replay = asyncio.run(tenure.AsyncClient(self.client).replay(task, keep_steps=["payout", "fee"]))
-            assert task.replay().id == replay.id
-        assert replay.result(60) == "cy" and BOOKED["cy"] == ["hold", "payout", "fee", "release", "hold"]
+        self.assertRaisesRegex(tenure.TenureError, "keys: `fee`, `payout`;", task.replay)
+        self.assertRaisesRegex(tenure.TenureError, "keys: `fee`;", task.replay, keep_steps="payout")
+        assert not task.status().get("replay")
+        replay = asyncio.run(tenure.AsyncClient(self.client).replay(task, keep_steps=["payout"], repeat_steps="fee"))
+        assert task.replay().id == replay.id
+        assert replay.result(60) == "cy" and BOOKED["cy"] == ["hold", "payout", "fee", "release", "hold", "fee"]
 
     def test_a_continued_map_keeps_the_replay_in_the_old_branch(self) -> None:
         task = self.failed(self.client.submit(change_rate, "hal"))
@@ -176,13 +173,13 @@ class Workflows(RealCluster):
         task.replay().result(60)
         assert BOOKED["hal"] == ["seat 1", "seat 2"]
 
-    def test_the_kept_followers_of_a_continued_map_are_named(self) -> None:
+    def test_the_kept_followers_of_a_continued_map_must_be_named(self) -> None:
         for account, kept in (("dee", ()), ("eve", ("seats",))):
             task = self.failed(self.client.submit(charge_seats.with_args(account, raises_cause=not kept)))
             GATES[account].set()
-            with self.assertWarnsRegex(RuntimeWarning, "outcome of `seats`, .*: `alert`;"):
-                replay = task.replay(keep_steps=kept)
-            replay.result(60)
+            with self.assertRaisesRegex(tenure.TenureError, "try `seats` again, .*: `alert`;"):
+                task.replay(keep_steps=kept)
+            task.replay(keep_steps=[*kept, "alert"]).result(60)
             assert BOOKED[account] == ["seat 1", "alert", "seat 2"]
 
     def test_an_interrupted_step_keeps_the_task_in_the_old_branch(self) -> None:

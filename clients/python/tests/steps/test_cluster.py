@@ -37,10 +37,9 @@ class InThreads(Real, cases.InThreads):
 
     def test_a_replay_repeats_only_the_step_that_ended_its_task(self) -> None:
         task = self.client.submit(flows.detour, "detour")
-        for step in ("wallet", "ship"):
+        for step, kept in (("wallet", ()), ("ship", ("apology",))):
             self.fails(task, step)
-            answer = self.client._http.send("POST", "/v1/tasks:replay", {"tasks": [task.id]}).json()
-            task = self.client.task(answer["tasks"][0]["replay"])
+            task = task.replay(keep_steps=kept)
         task.result(60)
         assert flows.SEEN["detour"] == ["card", "wallet", "wallet", "ship", "apology", "ship"]
 

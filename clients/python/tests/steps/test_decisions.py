@@ -230,20 +230,19 @@ class Decisions(cases.Base):
     def test_the_steps_after_a_repeated_failure_do_not_hide_a_patch(self) -> None:
         task = self.client.submit(decisions.look_up, "look up")
         self.until(lambda: task.status()["is_final"])
-        assert task.replay().result(60) is True
+        assert task.replay(keep_steps="notify").result(60) is True
         assert SEEN["look up"] == ["notify"]
 
-    def test_a_replay_warns_of_the_failed_undo_task_of_a_child(self) -> None:
+    def test_a_replay_is_refused_for_the_failed_undo_task_of_a_child(self) -> None:
         task = self.client.submit(decisions.checkout)
         self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))
-        with self.assertWarnsRegex(RuntimeWarning, r"have no result: t\d+ for `charge` of t\d+$"):
-            task.replay()
+        self.assertRaisesRegex(tenure.TenureError, r"/charge`; replay the failed undo task t\d+ first", task.replay)
 
-    def test_a_replay_warns_of_the_steps_that_a_child_repeats(self) -> None:
+    def test_a_replay_is_refused_for_the_steps_that_a_child_repeats(self) -> None:
         task = self.client.submit(decisions.market, "market")
         self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))
-        with self.assertWarnsRegex(RuntimeWarning, "`seller/payout`"):
-            task.replay()
+        self.assertRaisesRegex(tenure.TenureError, "`seller/payout`", task.replay)
+        task.replay(repeat_steps="seller/payout")
 
     def replay_of_repayment(self, case: str, later: list[int]) -> tenure.Task:
         task = self.client.submit(decisions.repay, case, later)

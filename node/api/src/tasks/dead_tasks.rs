@@ -3,7 +3,8 @@
 //!
 //! A *replay* submits a new task with the input of a dead task. The replay of a workflow can keep the stored values of
 //! finished steps, so that these steps do not run again. If the undo task of a step has run, that step and the later
-//! steps do run again, except for later steps that the request lists in `keep_steps`.
+//! steps do run again, with new idempotency keys. The request must list each of them that was not undone in
+//! `keep_steps` or `repeat_steps`.
 //!
 //! A step such as a `map` has child tasks. If only some of them have succeeded, the replay *continues* the step: those
 //! children keep their results, and each other child resumes after its own finished steps. A *preview* replays nothing,
@@ -68,6 +69,11 @@ pub struct WantedDeadTasks {
     /// which only some children have succeeded. These children then keep their results, and the other children resume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_steps: Vec<String>,
+    /// For a replay only: steps that may run again with new idempotency keys, although their work was not undone. The
+    /// replay is refused unless each such step is in this list or in `keep_steps`. A preview lists them in
+    /// `repeated_steps`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repeat_steps: Vec<String>,
     /// For a replay only: true to replay nothing, and to return only `repeated_steps`, `kept_in_children`,
     /// `kept_after_failures` and `failed_undos`.
     #[serde(default, skip_serializing_if = "Not::not")]
@@ -102,7 +108,7 @@ pub struct ReplayedTasks {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_in_children: Vec<String>,
     /// In a preview: the steps that ran after a failure and would keep their values, by the name of the failed step.
-    /// The replay tries the failed step again, so these values may be outdated if it succeeds.
+    /// The replay tries the failed step again, so it is refused until `keep_steps` lists them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_after_failures: BTreeMap<String, BTreeSet<String>>,
     /// In a preview: the undo tasks without a result, of the dead tasks and of their descendants. Replay them first.
@@ -141,8 +147,7 @@ pub struct RepeatedStep {
     pub is_in_child: bool,
 }
 
-/// A dead task that was skipped by a replay. To replay it anyway, send a request that lists only this task. That does
-/// not work if `is_child`, `is_closing` or `is_rival` is true.
+/// A dead task that was skipped by a replay.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -179,7 +184,8 @@ pub struct ReplayedTask {
     /// The idempotency key with which the work was submitted, if a user chose the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// A warning, if the new task runs without the result of one of the dead task's dependencies.
+    /// A warning, if the new task runs without the result of one of the dead task's dependencies. That is possible
+    /// only below cluster version 12.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

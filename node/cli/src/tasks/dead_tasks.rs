@@ -38,16 +38,15 @@ pub enum Verb {
     },
     /// Submit dead tasks again
     ///
-    /// A replay is a new task with the same input and settings. Its idempotency key is derived from the dead task, so
-    /// each dead task is replayed only once, however often you run this command. If a task died while it was waiting
-    /// for other tasks, its replay waits for the replays of those tasks.
+    /// A replay is a new task with the same input, settings and idempotency key. Each dead task is replayed only once,
+    /// however often you run this command. If a task died while it was waiting for other tasks, its replay waits for
+    /// the replays of those tasks, and is refused if one of them has none.
     ///
     /// Flags such as --attempt-timeout or --memory replace that setting in the new tasks; all other settings are kept.
     /// An amount of 0 removes a resource request.
     ///
-    /// If a step of a workflow was undone, the replay runs that step and all later steps again. The command first names
-    /// the finished steps among them that were not undone, and the undo tasks that have failed, also in
-    /// children. It then asks for confirmation if it runs in a terminal.
+    /// If a step of a workflow was undone, the replay runs that step and all later steps again, with new idempotency
+    /// keys. It is refused until each of them that was not undone is named with --keep-step or --repeat-step.
     Replay(ReplayArgs),
     /// Remove the records of dead tasks immediately
     ///
@@ -76,10 +75,13 @@ pub struct ReplayArgs {
     /// Run this step and all later steps again, regardless of their stored outcomes
     #[arg(long, value_name = "STEP")]
     from_step: Option<String>,
-    /// Keep the value of this finished step, although an earlier step was undone. For a step with failed children, keep
-    /// the results so far and run only the other children again. Can be repeated
+    /// Keep the value of this finished step, although an earlier step was undone or is tried again. For a step with
+    /// failed children, keep the results so far and run only the other children again. Can be repeated
     #[arg(long, value_name = "STEP")]
     keep_step: Vec<String>,
+    /// Run this step again with a new idempotency key, although it was not undone. Can be repeated
+    #[arg(long, value_name = "STEP")]
+    repeat_step: Vec<String>,
     #[command(flatten)]
     changes: Box<OptionChanges>,
 }
@@ -116,8 +118,8 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
     Ok(Exit::OK)
 }
 
-/// Replays the selected tasks page by page, after a warning about the steps that would run again. Prints a row for each
-/// task, and a note for each task that the cluster has left out.
+/// Replays the selected tasks page by page. Prints a row for each task,
+/// and a note for each task that the cluster has left out.
 pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (resource_amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     note_short_keep(args.changes.keep, &frame.output);
@@ -125,14 +127,17 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
 
     // Build the requests.
     let alive = args.chosen.take_alive(&cluster).await?;
-    let has_step_flags = args.from_step.is_some() || !args.keep_step.is_empty();
+    let has_step_flags = args.from_step.is_some() || !args.keep_step.is_empty() || !args.repeat_step.is_empty();
     if has_step_flags {
         refuse_step_flags(&cluster, &alive).await?;
     }
     let has_nothing_to_replay = !alive.is_empty() && args.chosen.tasks.is_empty();
     let mut requests = if has_nothing_to_replay { Vec::new() } else { args.chosen.requests(&cluster).await? };
-    requests.iter_mut().for_each(|request| request.keep_steps.clone_from(&args.keep_step));
-    // Warn about finished steps that would run again. In a terminal, the operator can refuse, which is an error here.
+    for request in &mut requests {
+        request.from_step.clone_from(&args.from_step);
+        request.keep_steps.clone_from(&args.keep_step);
+        request.repeat_steps.clone_from(&args.repeat_step);
+    }
     if let Err(error) = steps::replays::announce(&cluster, &requests, output).await {
         let named_tasks = Vec::from_iter(requests.into_iter().flat_map(|request| request.tasks));
         return Err(with_hint(error, &cluster, &named_tasks).await);
@@ -149,7 +154,6 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     for mut request in requests {
         request.resources.clone_from(&resource_amounts);
         request.changes.clone_from(&changes);
-        request.from_step.clone_from(&args.from_step);
         loop {
             let page = match cluster.call(dead_tasks::REPLAY, (), &request).await {
                 Ok(page) => page,
@@ -173,7 +177,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
                 } else if *is_rival {
                     format!("{id} is left out: {needs} has its key and has not finished; replay it when that has")
                 } else {
-                    format!("{id} is left out: it needs {needs}, which has no result; to run it anyway, name only {id}")
+                    format!("{id} is left out: it needs {needs}, which has no result; replay {needs} first")
                 });
             }
 
@@ -185,7 +189,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     }
     listing.end(json!({}));
 
-    // Tell the user which failed steps the new replays have kept, and which work they repeat.
+    // Tell the user which failed steps the new replays have kept.
     for task in &first_replays {
         steps::replays::comment(&cluster, task, output).await;
     }
@@ -200,7 +204,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     Ok(())
 }
 
-/// Refuses `--from-step` and `--keep-step` for a task that is alive, unless that task is itself a replay. In that case,
+/// Refuses the flags about steps for a task that is alive, unless that task is itself a replay. In that case,
 /// the user has probably just repeated the command.
 async fn refuse_step_flags(cluster: &Cluster, alive: &[ReplayedTask]) -> Result<(), Diagnostic> {
     for ReplayedTask { id, .. } in alive {

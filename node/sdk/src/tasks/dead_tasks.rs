@@ -62,11 +62,11 @@ impl Client {
     }
 
     /// Submits dead tasks again, and returns the new tasks (the replays) in the same order. A replay has the same
-    /// definition and limits as the dead task, but a different idempotency key. Each dead task is replayed only once:
+    /// definition, limits and idempotency key as the dead task. Each dead task is replayed only once:
     /// later calls return the same replay, so you can repeat a call that failed midway.
     ///
     /// If a task died while it was waiting for its dependencies, its replay waits for the dependencies that are still
-    /// running or have been replayed.
+    /// running or have been replayed. The replay is refused if a dependency has failed and was not replayed.
     ///
     /// You can also replay a cancelled replay, and the cancelled undo task of a step. A lost task is replayed even
     /// though it may already have run.
@@ -81,7 +81,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if any of the tasks is not dead or has no record. In that case, no task is replayed. See
+    /// [`Error::Invalid`] if any of the tasks is not dead or has no record. In that case, no task is replayed. The
+    /// same applies if a replay would repeat a step that was not undone; see [`Self::replay_tasks_deciding`]. See
     /// [`Error`] for the other errors.
     pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
         self.replay_tasks_with(tasks, TaskChanges::new()).await
@@ -102,7 +103,7 @@ impl Client {
     ///
     /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] for an invalid option.
     pub async fn replay_tasks_with(&self, tasks: &[TaskId], changes: TaskChanges) -> Result<Vec<Submitted>, Error> {
-        self.replay_named(tasks, changes, None, Vec::new()).await
+        self.replay_named(tasks, changes, None, Vec::new(), Vec::new()).await
     }
 
     /// Like [`Self::replay_tasks`], but runs the named step and all later steps again, regardless of their stored
@@ -117,7 +118,7 @@ impl Client {
         tasks: &[TaskId],
         step: impl Into<String>,
     ) -> Result<Vec<Submitted>, Error> {
-        self.replay_named(tasks, TaskChanges::new(), Some(step.into()), Vec::new()).await
+        self.replay_named(tasks, TaskChanges::new(), Some(step.into()), Vec::new(), Vec::new()).await
     }
 
     /// Like [`Self::replay_tasks`], but keeps the values of these finished steps.
@@ -125,6 +126,8 @@ impl Client {
     /// If a step was undone, a replay runs that step and all later steps again, with new idempotency keys. Name a later
     /// step here if its work still stands, such as a payout. In the [steps](Self::steps) of a dead task, such steps
     /// have the flag [`is_repeated_by_replay`](protocol::state::StepRecord::is_repeated_by_replay).
+    ///
+    /// Also name the steps that ran after a failure that the replay repeats. Otherwise the replay is refused.
     ///
     /// If you name a step with failed children, only those children run again, even if the task has handled their
     /// failure.
@@ -138,7 +141,31 @@ impl Client {
         tasks: &[TaskId],
         steps: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Vec<Submitted>, Error> {
-        self.replay_named(tasks, TaskChanges::new(), None, steps.into_iter().map(Into::into).collect()).await
+        self.replay_named(tasks, TaskChanges::new(), None, steps.into_iter().map(Into::into).collect(), Vec::new())
+            .await
+    }
+
+    /// Like [`Self::replay_tasks_keeping`], but also names the steps that may run again with new idempotency keys,
+    /// although they were not undone. A replay is refused unless each such step is either `kept` or `repeated`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.replay_tasks_deciding(&[TaskId(42)], &["payout"], &["mail"]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::replay_tasks_keeping`]. The error names the steps that are in neither list.
+    pub async fn replay_tasks_deciding(
+        &self,
+        tasks: &[TaskId],
+        kept: &[&str],
+        repeated: &[&str],
+    ) -> Result<Vec<Submitted>, Error> {
+        let [kept, repeated] = [kept, repeated].map(|names| Vec::from_iter(names.iter().map(|&name| name.to_owned())));
+        self.replay_named(tasks, TaskChanges::new(), None, kept, repeated).await
     }
 
     async fn replay_named(
@@ -147,10 +174,11 @@ impl Client {
         changes: TaskChanges,
         from_step: Option<String>,
         kept_steps: Vec<String>,
+        repeated_steps: Vec<String>,
     ) -> Result<Vec<Submitted>, Error> {
         let dead = describe_dead(self, tasks).await?;
-        let replays =
-            replay(self, dead, &ReplaySettings { choice: ReplayChoice::Named, changes, from_step, kept_steps }).await?;
+        let settings = ReplaySettings { choice: ReplayChoice::Named, changes, from_step, kept_steps, repeated_steps };
+        let replays = replay(self, dead, &settings).await?;
         let left_out = |task: &TaskId| Error::Codec(format!("the cluster's response contains no replay of {task}"));
         tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }

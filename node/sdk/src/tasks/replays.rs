@@ -12,6 +12,7 @@ use protocol::state::{
     Operation, Query, Replay, ReplayChoice, Replayed, StepKind, StepOutcome, StepPage, StepQuery, StepRecord,
     Submitted, TaskChanges, TaskDetails, TaskStage,
 };
+use protocol::version::Version;
 
 use super::submission;
 use crate::client::{Client, ClientInternals as _};
@@ -29,6 +30,8 @@ pub struct ReplaySettings {
     pub from_step: Option<String>,
     /// Finished steps that keep their values, although an earlier step was undone.
     pub kept_steps: Vec<String>,
+    /// Steps that may run again under new idempotency keys, although they were not undone.
+    pub repeated_steps: Vec<String>,
 }
 
 /// Describes tasks for a replay. Fails unless each task is dead, is a cancelled replay, or is the cancelled undo task
@@ -43,6 +46,10 @@ pub async fn replay(
     mut known: Vec<TaskDetails>,
     wanted: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
+    check_decisions(client, &known, wanted).await?;
+    // During an upgrade, the cluster neither needs nor accepts this list, so the check above is the only one.
+    let is_needed = !wanted.repeated_steps.is_empty() && client.version().await? >= Version::V12;
+    let repeated_steps = if is_needed { wanted.repeated_steps.as_slice() } else { &[] };
     // Put each task after its dependencies. A task depends only on older tasks, so the ids give that order. A dead task
     // that is itself a replay has a later id, so it is sorted by the id of its original task (`origin`).
     known
@@ -53,11 +60,54 @@ pub async fn replay(
     // records their submission for tracing.
     for part in known.chunks(MAX_FORGOTTEN) {
         let span = SubmitSpan::begin(&Vec::from_iter(part.iter().map(|dead| dead.definition.clone())));
-        let replayed = send(client, request(client, part, wanted, &span)).await;
+        let mut request = request(client, part, wanted, &span);
+        request.repeated_steps = repeated_steps.to_vec();
+        let replayed = send(client, request).await;
         span.end(&replayed.clone().map(|all| all.into_iter().filter_map(submitted).collect()));
         results.extend(part.iter().map(|dead| dead.task).zip(replayed?));
     }
     Ok(results)
+}
+
+/// Fails if the caller has not decided about a step that a replay would repeat, or would keep after a repeated
+/// failure. The cluster refuses the former, too, but without naming the steps, and possibly after other replays.
+async fn check_decisions(client: &Client, known: &[TaskDetails], wanted: &ReplaySettings) -> Result<(), Error> {
+    if let Some(name) = wanted.kept_steps.iter().find(|name| wanted.repeated_steps.contains(name)) {
+        return Err(Error::Invalid(format!("a replay cannot both keep and repeat the step `{}`", name.escape_debug())));
+    }
+    // A closing task is not replayed anyway.
+    let open = Vec::from_iter(known.iter().filter(|dead| dead.steps > 0 && !dead.is_closing).cloned());
+    let Preview { mut repeated, failed_undos, kept_after_failures, .. } = preview(client, &open, wanted).await?;
+    repeated.retain(|(name, _), _| !wanted.repeated_steps.contains(name));
+    let Some(&task) = repeated.values().flatten().min() else {
+        if kept_after_failures.is_empty() {
+            return Ok(());
+        }
+        // For example, an `except` block has refunded a payment, and the replay would then complete the order.
+        return Err(Error::Invalid(format!(
+            "the replay would try {} again, but keep the steps that ran after the failure: {}; if their work is still \
+             right after a success, name each with --keep-step STEP (`keep_steps`), and otherwise start from an \
+             earlier step with --from-step STEP (`from_step`)",
+            listed(kept_after_failures.keys()),
+            listed(kept_after_failures.values().flatten())
+        )));
+    };
+    let names = listed(repeated.keys().map(|(name, _)| name));
+    let others = if repeated.values().flatten().any(|other| *other != task) { " and other tasks" } else { "" };
+    let undo = failed_undos.keys().next().map(|undo| format!("replay the failed undo task {undo} first, or "));
+    Err(Error::Invalid(format!(
+        "the replay of {task}{others} would repeat steps that were not undone, with new idempotency keys: \
+         {names}; {}decide about each: --keep-step STEP (`keep_steps`) keeps the value of a finished step of the \
+         task itself, and --repeat-step STEP (`repeat_steps`) runs a step again",
+        undo.unwrap_or_default()
+    )))
+}
+
+/// Returns the first of these names in alphabetical order, for a message.
+fn listed<'a>(names: impl Iterator<Item = &'a String>) -> String {
+    let names = BTreeSet::from_iter(names);
+    let first = Vec::from_iter(names.iter().take(NAMED_STEPS_MAX).map(|name| format!("`{}`", name.escape_debug())));
+    first.join(", ") + if names.len() > NAMED_STEPS_MAX { " and more" } else { "" }
 }
 
 /// The finished steps of which an operator should know before a replay.
@@ -80,7 +130,7 @@ pub struct Preview {
 ///
 /// Suppose that a workflow has run the steps `reserve`, `charge` and `notify`, and that `reserve` was undone after a
 /// failure. A replay runs `reserve` again, and therefore the later steps, too. So the customer would be charged twice,
-/// and the preview lists `charge` as repeated. The operator can then keep that step by naming it in `kept_steps`.
+/// and the preview lists `charge` as repeated. The operator must name that step in `kept_steps` or `repeated_steps`.
 ///
 /// The cluster has already marked in each `StepRecord` what a plain replay would do with the step. This function only
 /// combines these marks with the operator's `from_step` and `kept_steps`.
@@ -100,28 +150,17 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
         let implicitly_kept =
             Vec::from_iter(steps.iter().filter(|step| keeps_its_work(step) && is_kept_by_default(step)));
 
+        for repeated in StepRecord::repeated_under_new_keys(&steps, wanted.from_step.as_deref(), &wanted.kept_steps) {
+            preview.repeated.entry(repeated).or_default().push(dead.task);
+        }
         for step in &steps {
-            // A `Run` step runs the application's code, and can be kept only if that code has returned a value.
-            let can_be_kept = step.kind != StepKind::Run || matches!(step.outcome, Some(StepOutcome::Value(_)));
-            let is_kept_by_name = can_be_kept && wanted.kept_steps.contains(&step.name);
-
-            // The replay retries a failure in two cases. The cluster may have marked it as one that every replay
-            // discards. Or the operator keeps a step with children (`Joined`), whose failed children then run again.
-            let has_failed_children = matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
-            let retries_failure = step.is_discarded_failure || (is_kept_by_name && has_failed_children);
-
-            let mut note_repeated = |name: &String, is_in_child: bool| {
-                preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
-            };
-            let has_work_left = retries_failure || step.outcome.is_none();
-            if step.is_repeated_by_replay && !is_kept_by_name {
-                // The step was not undone, but runs again because another step was, like `charge` in the example.
-                note_repeated(&step.name, false);
-            } else if has_work_left && (is_kept_by_name || is_before_rerun(step)) {
-                // The replay continues the step's children, which may repeat some of their own steps and keep others.
-                step.repeated_in_children.iter().for_each(|path| note_repeated(path, true));
+            // The replay may continue the step's children, which keep some of their own steps.
+            let is_kept = step.is_kept_by_name(&wanted.kept_steps);
+            let has_work_left = step.has_work_left(&wanted.kept_steps);
+            if has_work_left && (is_kept || (is_before_rerun(step) && !step.is_repeated_by_replay)) {
                 preview.kept_in_children.extend(step.kept_in_children.iter().cloned());
             }
+            let retries_failure = has_work_left && step.outcome.is_some();
 
             // Later steps keep their values, although the failed step before them may now succeed.
             for later in implicitly_kept.iter().filter(|later| retries_failure && follows(later, step)) {
@@ -248,3 +287,6 @@ fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetails, Error> 
         None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
     }
 }
+
+/// The number of steps that the refusal of a replay names.
+const NAMED_STEPS_MAX: usize = 20;

@@ -53,7 +53,8 @@ async fn replay(
         state.answer(replays::describe_dead(&client, &tasks)).await?
     };
     let is_preview = wanted.preview;
-    let settings = ReplaySettings { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
+    let (kept_steps, repeated_steps) = (wanted.keep_steps, wanted.repeat_steps);
+    let settings = ReplaySettings { choice, changes, from_step: wanted.from_step, kept_steps, repeated_steps };
 
     // A preview only reports what a replay would repeat and keep.
     if is_preview {
@@ -142,6 +143,7 @@ async fn drop(
         ("changes", wanted.changes.is_some()),
         ("from_step", wanted.from_step.is_some()),
         ("keep_steps", !wanted.keep_steps.is_empty()),
+        ("repeat_steps", !wanted.repeat_steps.is_empty()),
         ("preview", wanted.preview),
     ];
     if let Some((field, _)) = fields.into_iter().find(|(_, is_given)| *is_given) {

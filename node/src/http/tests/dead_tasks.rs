@@ -119,14 +119,14 @@ async fn a_task_is_replayed_after_the_resubmission_that_it_needs() {
 }
 
 #[tokio::test]
-async fn a_replay_without_a_needed_result_warns() {
+async fn a_replay_without_a_needed_result_is_refused() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");
     let need = failed(&fixture, worker, "render").await;
     fixture.post("/v1/tasks", json!({ "kind": "render", "after": [need] })).await.unwrap();
     fixture.toy.pass(Duration::ZERO);
-    let answer = fixture.post("/v1/tasks:replay", json!({ "tasks": ["t2"] })).await.unwrap();
-    assert!(answer["tasks"][0]["warning"].as_str().unwrap().starts_with("t3 runs without the result of t1"));
+    let refusal = fixture.post("/v1/tasks:replay", json!({ "tasks": ["t2"] })).await.unwrap_err();
+    assert!(refusal.message.contains("needs t1, which has no result"), "{refusal:?}");
 }
 
 #[tokio::test]

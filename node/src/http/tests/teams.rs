@@ -452,16 +452,17 @@ async fn a_team_is_offered_no_replay_of_foreign_hooks_or_followers() {
 async fn a_replay_neither_takes_a_limit_of_another_team_nor_follows_its_task() {
     let teams = TwoTeams::new().await;
     let client = unlimited(&teams.fixture);
-    let need = client.submit_raw("alpha.job", "").await.unwrap().id();
     let foreign = client.submit_raw("bravo.job", "").await.unwrap().id();
+    let need = client.submit_raw("alpha.job", "").await.unwrap().id();
     let limited = client.submit_raw("alpha.job", "").after([need]).one_per("bravo.db").await.unwrap().id();
     let follower = client.submit_raw("alpha.job", "").after([need, foreign]).await.unwrap().id();
     client.write(Operation::Cancel { task: need, reason: String::new() }).await.unwrap();
     teams.fixture.toy.pass(Duration::ZERO);
     let replay = |task: TaskId| format!(r#"POST /v1/tasks:replay {{"tasks": ["{task}"]}}"#);
     assert_eq!(status(&teams.send(Submitter, &replay(limited)).await), 403);
-    teams.ask(&replay(follower)).await;
-    assert_eq!(teams.ask(&format!("GET /v1/tasks/{}", follower.next())).await["after"], Value::Null);
+    // The other team's task has not finished, but counts as expired.
+    let refusal = teams.send(Submitter, &replay(follower)).await;
+    assert!(status(&refusal) == 422 && refusal.contains(&format!("needs {foreign},")), "{refusal}");
 }
 
 #[tokio::test]

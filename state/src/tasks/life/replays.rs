@@ -22,7 +22,9 @@ use crate::tasks::Tasks;
 use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::features::jobs::Allowance;
 use crate::types::TaskId;
-use crate::{Options, Parent, PlanView, RefusalCode, Refused, Step, Submitted, TaskChanges, TaskDefinition, TaskStage};
+use crate::{
+    Options, Parent, PlanView, Refusal, RefusalCode, Refused, Step, Submitted, TaskChanges, TaskDefinition, TaskStage,
+};
 
 numbered! {
     /// A request to replay tasks, a limited number at a time.
@@ -53,6 +55,8 @@ numbered! {
         7 => pub prefix: String,
         /// Finished steps that keep their values, although the replay would run them again.
         8 => pub kept_steps: Vec<String>,
+        /// Steps that may run again under new idempotency keys, although their work was not undone.
+        9, V12 => pub repeated_steps: Vec<String>,
     }
 }
 
@@ -60,13 +64,12 @@ numbered! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ReplayChoice {
-    /// The caller has named each task. It is replayed even if a task that it needs has no result and no replay.
+    /// The caller has named each task. It is refused if a task that it needs has no result and no replay.
     Named,
-    /// Like `Named`, but children and closing tasks are skipped instead of being refused, and so are tasks that need
-    /// them.
+    /// Like `Named`, but children, closing tasks and tasks that lack a needed result are skipped instead of being
+    /// refused.
     Listed,
-    /// The tasks were found by a search. A task is also skipped if it needs a task that has neither a result nor a
-    /// replay.
+    /// The tasks were found by a search, and are skipped in the same cases as with `Listed`.
     Found,
 }
 
@@ -82,7 +85,8 @@ pub enum Replayed {
     Child(TaskId),
     /// It was left out, because its children or its undo tasks have not ended.
     Closing,
-    /// The task that replays it, and a needed task whose result the replay has to do without.
+    /// The task that replays it, and a needed task whose result the replay has to do without. Only before cluster
+    /// version 12.
     Without(Submitted, TaskId),
     /// It was left out, because this other task has the same idempotency key and has not finished.
     Rival(TaskId),
@@ -122,6 +126,8 @@ impl Tasks {
         request.changes.check()?;
         check_size(request.tasks.len(), MAX_FORGOTTEN)?;
         check_size(request.kept_steps.len(), MAX_TASK_STEPS as usize)?;
+        check_size(request.repeated_steps.len(), MAX_TASK_STEPS as usize)?;
+        let decisions = (request.from_step.as_deref(), &request.kept_steps[..], &request.repeated_steps[..]);
         let tasks = request.tasks.get(request.answered as usize..).unwrap_or_default();
         tasks.iter().try_for_each(|&dead| self.check_replay(dead, request))?;
 
@@ -139,10 +145,15 @@ impl Tasks {
                     handled_bytes += task.size() + self.workflows.bytes_of(dead);
                     // A *ceiling* is the quota of a prefix. The task is submitted only if it fits its prefix's quota.
                     let fits = self.check_ceiling(&task, allowance.ceilings);
-                    fits.and_then(|()| {
-                        self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
-                    })
-                    .map(|replay| Replayed::new(replay, lacks))
+                    self.check_repeated_steps(dead, decisions)
+                        .and(fits)
+                        .and_then(|()| {
+                            self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
+                        })
+                        .map(|replay| Replayed::new(replay, lacks))
+                }
+                Err(Replayed::Needs(need)) if request.choice == ReplayChoice::Named => {
+                    Err(Refusal { number: need.0, ..Refusal::new(RefusalCode::REPLAYED_NEEDS) }.into())
                 }
                 // This is no refusal: the task is left out, or has a replay already.
                 Err(result_without_replay) => Ok(result_without_replay),
@@ -228,9 +239,11 @@ impl Tasks {
         unmet: &PlanView,
         request: &Replay,
     ) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Replayed> {
-        // Decides if a needed task that has neither a result nor a replay prevents this replay. With `Listed`, a need
-        // that is in the request comes earlier, so it was skipped if it has no replay by now.
+        // Decides if a needed task that has neither a result nor a replay prevents this replay. In old logs, that
+        // depends on the choice: with `Listed`, a need in the request comes earlier, so it was skipped if it has no
+        // replay by now.
         let is_obstacle = |need: TaskId| match request.choice {
+            _ if self.rules.refuses_unsafe_replays() => true,
             ReplayChoice::Named => false,
             ReplayChoice::Listed => request.tasks.contains(&need),
             ReplayChoice::Found => true,

@@ -18,7 +18,7 @@ import { badge, counted, number, shortened, span } from "./words.js";
  */
 
 export const LOST_WARNING = "A lost task may have run already, and was submitted to run at most once.";
-const ORDER_WARNING = "Replay their dependencies first. Otherwise these tasks run without those results.";
+const ORDER_WARNING = "Replay their dependencies first. Otherwise these tasks are not replayed.";
 
 /** Returns true if the client may replay tasks of this kind. @param {string} kind */
 export const mayReplay = (kind) => may(kind === "exec" ? "operator" : "submitter") && kind.startsWith(own().prefix);
@@ -148,7 +148,7 @@ const status = (replay) => h("section", { class: "row spread" },
 /** @param {Replay} replay */
 const outcome = ({ total, replayed, expired, leftOut }) => `${number(replayed)} of ${counted(total, "task")} replayed` +
   (expired ? `; ${number(expired)} no longer on record` : "") +
-  (leftOut ? `; ${number(leftOut)} skipped: for a child, replay its parent; for a closing task, try later` : "");
+  (leftOut ? `; ${number(leftOut)} skipped: replay their parents or dependencies, or try later if they are closing` : "");
 
 /**
  * Asks the user, and replays the tasks that the group had when it was shown.

@@ -36,6 +36,7 @@ pub(crate) const DEAD_TASKS: Shape = Object(&[
     ("resources", RESOURCES),
     ("changes", CHANGES),
     ("keep_steps", List(Count::new(MAX_TASK_STEPS as usize, "steps to keep", Invalid), &Plain)),
+    ("repeat_steps", List(Count::new(MAX_TASK_STEPS as usize, "steps to repeat", Invalid), &Plain)),
 ]);
 
 pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", HOOK)]);

@@ -268,7 +268,7 @@ async fn a_task_is_not_replayed_without_a_closing_one_that_it_needs() {
     flow.step("undo", json!({ "name": "charge", "task": { "kind": "refund" } })).await.unwrap();
     flow.report("fail", json!({ "message": "no stock", "retry": false })).await.unwrap();
 
-    let both = flow.replay(json!({ "tasks": ["t2", "t3"] })).await.unwrap();
+    let both = flow.replay(json!({ "tasks": ["t1", "t2", "t3"] })).await.unwrap();
     assert_eq!(both["left_out"][1], json!({ "id": "t3", "needs": "t2" }));
 }
 

@@ -83,6 +83,11 @@ impl Tasks {
             .try_for_each(|task| check_spec(&task.spec).and(PackedOptions::from(task.options.clone()).check()))?;
         self.check_drains(&tasks, allowance.pauses)?;
         let (portion, rest) = numbers.split_at(tasks.len());
+        // A retry cannot decide about steps, so such a member needs a replay.
+        let old_tasks = portion.iter().map(|&number| self.jobs.members[&(id, number)].task);
+        for dead in old_tasks.filter(|&old| self.workflows.has_steps(old) && self.is_replayable(old)) {
+            self.check_repeated_steps(dead, (None, &[], &[]))?;
+        }
         self.check_growth(id, portion, &tasks, &changes, allowance)?;
 
         // All checks have passed, so change the state. A job is closed when it has all its members. An open job is

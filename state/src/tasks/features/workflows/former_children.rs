@@ -153,7 +153,7 @@ impl Tasks {
         // `resumes` and `key_round`. The steps of a child derive them from `child_key` instead, so the first two are
         // cleared. The new child keeps the former child's key, unless work under that key was undone.
         let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| inherited.child_key.clone());
-        let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
+        let options = Options { resumes: None, key_round: 0, inherits_key: false, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
         // Note the new child as the successor of the former one.
         self.link(former_task, task);

@@ -15,8 +15,9 @@
 //!   its replay must take the same branch. So it inherits that error, unless the last attempt has blamed that step for
 //!   its own failure.
 //! * **Undone work is repeated.** If an undo task has refunded `charge`, the replay repeats that step and all later
-//!   ones, which may depend on its value. The operator can name finished steps to keep anyway. The *patches* before
-//!   such a step then stay, too. A patch is a step that only records which version of the code the task runs.
+//!   ones, which may depend on its value. For each of these that was not undone, the operator must say whether to keep
+//!   or to repeat it. The *patches* before a kept step stay, too. A patch is a step that only records which version of
+//!   the code the task runs.
 //! * **Unfinished steps are reopened**, which means that the replay inherits them without an outcome or a start time.
 //!   This applies to a step whose code was interrupted, and to a step with children that have no result, which the
 //!   replay *continues* (see [`super::former_children`]). The reopened step shows a worker that the task has already
@@ -42,7 +43,7 @@ use serde::{Deserialize, Serialize};
 
 use super::records::StoredStep;
 use super::serial_runs::schedule_of_run;
-use super::{StepChildren, StepKind, StepOutcome, StepRecord, Workflows};
+use super::{StepChildren, StepKind, StepOutcome, StepQuery, StepRecord, Workflows};
 use crate::answer::require;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
@@ -85,6 +86,30 @@ impl Tasks {
         let can_stay =
             self.workflows.step(original, name).is_some_and(|stored| self.can_keep(original, &stored.record));
         require(can_stay, RefusalCode::REPLAYED_UNKEPT, original.0)
+    }
+
+    /// Refuses to run a task again if that would repeat a step under a new key, unless `repeated` names that step.
+    pub(in crate::tasks) fn check_repeated_steps(
+        &self,
+        original: TaskId,
+        (from_step, kept, repeated): (Option<&str>, &[String], &[String]),
+    ) -> Result<(), Refused> {
+        if !self.rules.refuses_unsafe_replays() || !self.workflows.has_steps(original) {
+            return Ok(());
+        }
+        let mut query = StepQuery { with_values: false, ..StepQuery::new(original) };
+        let mut page = self.query_steps(&query)?;
+        while page.has_more
+            && let Some(last) = page.steps.last()
+        {
+            query.after.clone_from(&last.name);
+            let next = self.query_steps(&query)?;
+            page.steps.extend(next.steps);
+            page.has_more = next.has_more;
+        }
+        let under_new_keys = StepRecord::repeated_under_new_keys(&page.steps, from_step, kept);
+        let is_decided = under_new_keys.iter().all(|(name, _)| repeated.contains(name));
+        require(is_decided, RefusalCode::REPLAYED_UNDECIDED, original.0)
     }
 
     /// Returns true if an operator may keep this step in a replay: it has work that was not undone, or children to
@@ -214,6 +239,7 @@ impl Tasks {
             |step: &StepRecord| Some(&step.name) == from_step.as_ref() || (has_undone_steps && step.has_undo);
         let mut steps = self.kept_steps(&original, is_first_repeated, &also_kept);
         self.mark_steps_after_failure(&original, &also_kept, &mut steps);
+        self.waive_steps_after_repeated(from, &mut steps);
         let (has_steps, original_attempts) = (!steps.is_empty() || restarts > 0, original.attempts);
 
         // The inherited steps are numbered from 1 again, so the positions that they refer to are converted, too.
@@ -234,12 +260,27 @@ impl Tasks {
             // Clear the other fields that refer to attempts or positions of the original.
             let record =
                 StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, first_reader, ..record };
-            self.workflows
-                .put(to, StoredStep { record: StepRecord { unread_by: None, unreceived_at, ..record }, until });
+            let record = StepRecord { unread_by: None, unreceived_at, ..record };
+            self.workflows.put(to, StoredStep { record, until });
         }
 
         self.pass_queue(from, to);
-        Options { has_steps, resumes, key_round, restarts, ..options }
+        let inherits_key = resumes.is_some() && self.rules.replays_keep_keys();
+        Options { has_steps, resumes, key_round, restarts, inherits_key, ..options }
+    }
+
+    /// Lets a replay skip the inherited steps that follow a repeated one, whose new outcome may lead the code past them.
+    /// The earlier steps stay required, so that a renamed step does not run a second time (W29).
+    fn waive_steps_after_repeated(&self, original: TaskId, inherited: &mut [StoredStep]) {
+        let ended = inherited.iter().filter(|it| it.record.outcome.is_some());
+        let ended_names = BTreeSet::from_iter(ended.map(|it| it.record.name.as_str()));
+        let steps = self.workflows.steps_after(original, "").map(|stored| &stored.record);
+        let repeated = steps.filter(|step| step.was_reached() && !ended_names.contains(step.name.as_str()));
+        let first_repeated = repeated.map(StepRecord::position).min();
+        for StoredStep { record: step, .. } in inherited {
+            // The losers of a race may be repeated, so the replay need not decide the race in the same way.
+            step.is_required &= step.losers.is_empty() && first_repeated.is_none_or(|first| step.position() < first);
+        }
     }
 
     /// Sets `after_failure_of` in the inherited steps that began after a failure that the replay tries to correct.
@@ -449,6 +490,50 @@ impl Tasks {
 }
 
 impl StepRecord {
+    /// Returns the steps whose work was not undone, but which a replay would run again under new keys. The caller of
+    /// the replay must decide about each. `steps` are the steps of the dead task, as a query returns them.
+    ///
+    /// Each result is a name and `false`, or the path of a descendant's step, such as `seller/payout`, and `true`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repeated_under_new_keys(steps: &[Self], from_step: Option<&str>, kept: &[String]) -> Vec<(String, bool)> {
+        let rerun_from = steps.iter().find(|step| Some(step.name.as_str()) == from_step).map(Self::position);
+        let mut found = Vec::new();
+        for step in steps {
+            let is_kept = step.is_kept_by_name(kept);
+            let is_before_rerun = rerun_from.is_none_or(|from| step.position() < from);
+            let is_repeated = step.is_repeated_by_replay && !is_kept;
+            let is_continued = !is_repeated && step.has_work_left(kept) && (is_kept || is_before_rerun);
+            if (is_repeated || step.has_failed_undo) && Some(step.name.as_str()) != from_step {
+                found.push((step.name.clone(), false));
+            }
+            if is_continued {
+                found.extend(step.repeated_in_children.iter().map(|path| (path.clone(), true)));
+            }
+            if is_continued || is_repeated || step.has_undo || !is_before_rerun {
+                let not_undone = step.failed_undos_in_children.iter().map(|(undone, _)| &undone.name);
+                found.extend(not_undone.map(|name| (format!("{}/{name}", step.name), true)));
+            }
+        }
+        found
+    }
+
+    /// Returns true if a replay that keeps these steps continues this one, because it is unfinished or has failed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_work_left(&self, kept: &[String]) -> bool {
+        let has_failed_children = matches!(self.outcome, Some(StepOutcome::Joined { failed: 1.. }));
+        self.outcome.is_none() || self.is_discarded_failure || (has_failed_children && self.is_kept_by_name(kept))
+    }
+
+    /// Returns true if `kept` names this step, and it has something to keep: code counts only with a value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_kept_by_name(&self, kept: &[String]) -> bool {
+        let has_content = self.kind != StepKind::Run || matches!(self.outcome, Some(StepOutcome::Value(_)));
+        has_content && !self.has_undo && kept.contains(&self.name)
+    }
+
     /// Returns true if an attempt of its task, or of a task that this one replays, has reached it.
     fn was_reached(&self) -> bool {
         self.began.is_some() || self.former_children.is_some() || self.is_interrupted()

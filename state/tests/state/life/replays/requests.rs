@@ -100,17 +100,14 @@ fn a_request_names_only_dead_tasks_of_its_kinds() {
 }
 
 #[test]
-fn a_follower_runs_without_its_dead_task_only_if_it_is_named() {
-    let without = Replayed::Without(Submitted { task: TaskId(3), fresh: true }, TaskId(1));
-    for (choice, expected) in [
-        (ReplayChoice::Named, without),
-        (ReplayChoice::Listed, without),
-        (ReplayChoice::Found, Replayed::Needs(TaskId(1))),
-    ] {
-        let mut world = newest();
-        let dead = world.submit_dead(task());
-        let follower = world.submit_follower(&[dead]);
-        assert_eq!(world.replays(with_fields!(Replay { choice, ..found(&[follower]) })), [expected]);
+fn a_follower_is_not_replayed_without_its_dead_task() {
+    let mut world = newest();
+    let dead = world.submit_dead(task());
+    let follower = world.submit_follower(&[dead]);
+    let request = |choice| with_fields!(Replay { choice, ..found(&[follower]) });
+    assert_eq!(code_of(world.try_replays(request(ReplayChoice::Named))), RefusalCode::REPLAYED_NEEDS);
+    for choice in [ReplayChoice::Listed, ReplayChoice::Found] {
+        assert_eq!(world.replays(request(choice)), [Replayed::Needs(dead)]);
     }
 }
 
