@@ -69,8 +69,8 @@ pub enum MemberUpdate {
     ClusterExists,
     /// A member reports that it is in another cluster with the same name.
     Foreign(NodeId),
-    /// Another process uses the identity of this node.
-    Doubled,
+    /// The process whose links listen at this address has the identity of this node, or of another live member.
+    Copy(SocketAddr),
 }
 
 /// A message to the actor.
@@ -240,7 +240,7 @@ impl ConnectorState {
                 self.outbound.deliver(LocalInput::Replica(replica::Input::Forgotten { node }));
             }
             MemberUpdate::Foreign(node) => self.on_gone(node),
-            MemberUpdate::Doubled => self.on_doubled(),
+            MemberUpdate::Copy(addr) => self.outbound.links().check_history(addr),
             MemberUpdate::ClusterExists => self.outbound.deliver(LocalInput::Replica(replica::Input::ClusterExists)),
         }
     }
@@ -263,23 +263,6 @@ impl ConnectorState {
             self.tell_member(node, member, is_alive);
         }
         self.plan.remove_member(node);
-    }
-
-    /// Handles a second process with the identity of this node. The other nodes keep a link to only one of the two, and
-    /// the one without a link must stop.
-    fn on_doubled(&self) {
-        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == LinkRole::Node);
-        if is_linked {
-            return tracing::warn!(
-                target: "actors::members",
-                "another process uses a copy of the data directory of this node; the other nodes refuse it"
-            );
-        }
-        self.fatal.raise(format!(
-            "another process has the identity of this node, {}, and the other nodes are linked to that process; one \
-             of the two data directories is probably a copy",
-            self.node
-        ));
     }
 
     /// Tells the replica the address and the properties of a member, and whether it is alive.

@@ -17,6 +17,7 @@ use std::thread;
 use std::time::Duration;
 
 use protocol::effects::{Event, LocalInput, MasterAuthority, Part, Role};
+use protocol::history::History;
 use protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
 use protocol::state::{Outlook, State, WorkerList};
 use protocol::{ClusterId, Epoch, NodeId};
@@ -41,6 +42,8 @@ pub(crate) enum Message {
     Step(Input, Credit),
     /// Reads the status in one step.
     Status(oneshot::Sender<Status>),
+    /// Reads the history that the links compare with the histories of other nodes.
+    History(oneshot::Sender<History>),
     /// Reads the numbers for the metrics in one step. `None` if this node does not hold the log.
     Stats(oneshot::Sender<Option<Stats>>),
     /// Runs an inspection in one step. Drops it if this node does not hold the log.
@@ -119,6 +122,7 @@ impl Recipient for ElectionActor {
             Message::Step(input, _credit) => self.step(input),
             // The caller may have stopped waiting.
             Message::Status(reply) => drop(reply.send(self.driver.machine.status(self.driver.outbound.clock().now()))),
+            Message::History(reply) => drop(reply.send(self.driver.machine.history())),
             Message::Stats(reply) => drop(reply.send(self.driver.machine.stats())),
             Message::Inspect(inspection) => {
                 if let Some(state) = self.driver.machine.readable_state() {
@@ -188,6 +192,9 @@ impl ElectionActor {
         self.driver.step_and_look(input, feed_tree, |event| views.publish(event));
         for line in self.driver.machine.take_warnings() {
             tracing::warn!(target: "actors::election", "{line}");
+        }
+        for node in self.driver.machine.take_other_histories() {
+            self.views.links.refuse_history(node);
         }
         while let Some(errand) = self.driver.machine.take_errand() {
             self.start_errand(errand);

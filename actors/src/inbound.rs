@@ -114,6 +114,9 @@ pub(crate) async fn run(
                     outbound.deliver(LocalInput::Replica(replica::Input::OlderPeer { node: peer.node, speaks }));
                 }
             }
+            LinkEvent::History { node, history } => {
+                outbound.deliver(LocalInput::Replica(replica::Input::PeerHistory { node, history: *history }));
+            }
             LinkEvent::Up(peer) => {
                 tracing::info!(
                     target: "actors::gateway",
@@ -211,10 +214,12 @@ impl ProcessKind {
                 }
                 // This node runs on a copy of a data directory, and the original is running. If the copy did not stop,
                 // it would wait until the original fails, and then continue with an older log.
-                if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == own_node) {
+                // A node with a link stays, because another node has accepted it.
+                let is_linked = || views.links.peers().iter().any(|peer| peer.role == LinkRole::Node);
+                if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == own_node) && !is_linked() {
                     views
                         .fatal
-                        .raise(format!("{why}; to join as a new node, use an empty directory and --join {addr}"));
+                        .raise(format!("{why}; to add a node, start it with another directory and --join {addr}"));
                 }
             }
             Self::Outside(refusal) => drop(refusal.send_replace(Some(format!("{addr}: {why}")))),

@@ -83,8 +83,6 @@ pub struct View {
     pub master: Option<(Epoch, NodeId)>,
     /// True if at least one other member is active.
     pub is_connected: bool,
-    /// True if another process with this node's identity was seen.
-    pub is_duplicate: bool,
 }
 
 impl View {
@@ -133,10 +131,9 @@ pub enum ViewEvent {
     Isolated,
     /// The first other member is active.
     Connected,
-    /// Another process uses this node's identity with a higher incarnation. Either it runs on a copy of the data
-    /// directory, or the other nodes have given up this process. The event is repeated while messages of the other
-    /// process arrive.
-    DuplicateNode(NodeId),
+    /// The process whose links listen at this address is ignored, because it has the identity of this node, or of
+    /// another live member. The event is repeated every few seconds while messages of that process arrive.
+    Copy(SocketAddr),
     /// Other nodes had declared this node down. It joins again under a renewed identity, with the same incarnation.
     SelfDeclaredDown,
 }
@@ -161,8 +158,7 @@ impl ViewEvent {
             Self::Master { epoch, node } => view.master = Some((*epoch, *node)),
             Self::Isolated => view.is_connected = false,
             Self::Connected => view.is_connected = true,
-            Self::DuplicateNode(_) => view.is_duplicate = true,
-            Self::SelfDeclaredDown => {}
+            Self::Copy(_) | Self::SelfDeclaredDown => {}
         }
         view.version += 1;
     }

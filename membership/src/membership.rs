@@ -10,7 +10,7 @@
 //! * The thread runs and its port stays bound until the last handle is dropped or the node has left.
 //! * The stream of events begins with a snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use protocol::{Epoch, Nanos, NodeId};
+use protocol::{Epoch, Incarnation, Nanos, NodeId};
 use socket2::{Domain, Socket, Type};
 use tokio::sync::{mpsc, oneshot};
 
@@ -141,6 +141,12 @@ impl Membership {
     /// [`insecure`](Config::insecure), addresses outside loopback are not contacted.
     pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
         self.inner.send_command(UdpCommand::Seeds(seeds));
+    }
+
+    /// Replaces the processes that have another history of the cluster. Such a process neither takes the place of the
+    /// member whose identity it has, nor keeps that member out.
+    pub fn set_other_histories(&self, processes: BTreeSet<(NodeId, Incarnation)>) {
+        self.inner.send_command(UdpCommand::OtherHistories(processes));
     }
 
     /// Tells the other nodes who is master. This is a hint, and the master with the highest epoch wins.

@@ -15,6 +15,7 @@
 //! * The view is published before the events that led to it are queued.
 //! * The thread never waits for a reader. If the event queue is full, it drops events and sends a snapshot later.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use protocol::{Epoch, Nanos, NodeId};
+use protocol::{Epoch, Incarnation, Nanos, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
 
@@ -37,6 +38,8 @@ pub(crate) enum UdpCommand {
     Tags(CheckedTags),
     /// Replace the seeds.
     Seeds(Vec<SocketAddr>),
+    /// Replace the processes that have another history.
+    OtherHistories(BTreeSet<(NodeId, Incarnation)>),
     /// Tell the other nodes who is master.
     Master { epoch: Epoch, node: NodeId },
     /// Tell all nodes that an operator has removed this member.
@@ -166,6 +169,7 @@ impl UdpDriver {
             let input = match self.commands.try_recv() {
                 Ok(UdpCommand::Tags(tags)) => Input::Tags(tags),
                 Ok(UdpCommand::Seeds(seeds)) => Input::Seeds(seeds),
+                Ok(UdpCommand::OtherHistories(processes)) => Input::OtherHistories(processes),
                 Ok(UdpCommand::Master { epoch, node }) => Input::Master { epoch, node },
                 Ok(UdpCommand::Remove(node)) => Input::Remove(node),
                 Ok(UdpCommand::Leave(done)) => {
@@ -275,8 +279,6 @@ const ERROR_PAUSE: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
 mod tests {
-    use protocol::Incarnation;
-
     use super::*;
     use crate::engine::Setup;
     use crate::member::Tags;

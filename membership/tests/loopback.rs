@@ -224,6 +224,17 @@ async fn noise_is_counted_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_process_with_another_history_keeps_no_later_one_out() {
+    let (a, _) = Membership::start(config(1, 1, &[])).unwrap();
+    let (_clone, _) = Membership::start(config(2, 1, &[&a])).unwrap();
+    let listed = |view: &View| view.members.get(&NodeId(2)).map(|member| member.incarnation);
+    holds(|| listed(&a.members()) == Some(Incarnation(1))).await;
+    a.set_other_histories([(NodeId(2), Incarnation(1))].into());
+    let (_original, _) = Membership::start(config(2, 2, &[&a])).unwrap();
+    holds(|| listed(&a.members()) == Some(Incarnation(2))).await;
+}
+
+#[tokio::test]
 async fn a_later_run_elsewhere_is_heard_when_the_earlier_one_is_gone() {
     let (a, _) = Membership::start(config(1, 1, &[])).unwrap();
     let (old, mut events) = Membership::start(config(2, 1, &[&a])).unwrap();
@@ -231,7 +242,7 @@ async fn a_later_run_elsewhere_is_heard_when_the_earlier_one_is_gone() {
     let run = |view: &View| view.members.get(&NodeId(2)).map(|member| (member.incarnation, member.state));
     holds(|| run(&a.members()) == Some((Incarnation(1), MemberState::Alive))).await;
     let (new, _) = Membership::start(config(2, 2, &[&a, &old])).unwrap();
-    until(&mut events, |event| matches!(event, ViewEvent::DuplicateNode(NodeId(2))).then_some(())).await;
+    until(&mut events, |event| matches!(event, ViewEvent::Copy(_)).then_some(())).await;
     assert_eq!(run(&a.members()), Some((Incarnation(1), MemberState::Alive)), "the earlier run stays");
     assert!(new.members().members.is_empty(), "nobody answers a copy");
     drop((old, events));

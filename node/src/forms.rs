@@ -49,6 +49,7 @@ fn forms_never_change() {
             link: Some(actors::links::FailingLink { node: NodeId(10), fault: actors::links::LinkFault::Stalled }),
             loss: Some(actors::links::PacketLoss { node: NodeId(10), percent: 20 }),
             cut_off_from: Some(NodeId(10)),
+            other_history: Some((NodeId(10), ([127, 0, 0, 1], 7400).into())),
             is_leaderless: true,
         },
     };

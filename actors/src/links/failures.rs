@@ -20,8 +20,21 @@ pub struct Troubles {
     pub failing: BTreeMap<NodeId, LinkFault>,
     /// The addresses whose last dial has failed, with the cause. The links cannot tell whether a node runs there.
     pub dials: BTreeMap<SocketAddr, LinkFault>,
+    /// The processes that were refused in the last seconds because of their history.
+    pub other_histories: Vec<OtherHistory>,
     /// The link that loses the greatest share of its packets, if the loss is heavy.
     pub loss: Option<PacketLoss>,
+}
+
+/// A process with another history of this cluster, for example on a cloned disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OtherHistory {
+    /// The node as which it runs.
+    pub node: NodeId,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// The address at which it listens.
+    pub addr: SocketAddr,
 }
 
 /// A link that has failed several times in a row.
@@ -69,6 +82,9 @@ pub enum LinkFault {
     /// One of the two nodes has a second process.
     #[error("two processes have the identity of one of them")]
     Copy,
+    /// The committed entries of the two nodes contradict each other.
+    #[error("the two have different histories of this cluster")]
+    OtherHistory,
 }
 
 /// The recent failures of the links to each process.
@@ -87,7 +103,7 @@ struct Streak {
 
 impl LinkFault {
     /// All causes.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Closed,
         Self::Invalid,
         Self::Stalled,
@@ -99,6 +115,7 @@ impl LinkFault {
         Self::Untrusted,
         Self::OtherNode,
         Self::Copy,
+        Self::OtherHistory,
     ];
 
     /// Returns the cause of a dial in which one side has refused the other.
@@ -106,6 +123,7 @@ impl LinkFault {
         match refusal {
             Refusal::OtherName { .. } | Refusal::OtherCluster { .. } | Refusal::OtherNode { .. } => Self::OtherNode,
             Refusal::OldIncarnation { .. } | Refusal::RunsElsewhere { .. } => Self::Copy,
+            Refusal::OtherHistory => Self::OtherHistory,
             Refusal::Version | Refusal::OtherVersion { .. } => Self::Invalid,
             Refusal::OtherSecret
             | Refusal::SecretNeeded
@@ -133,6 +151,7 @@ impl LinkFault {
             Self::Untrusted => "untrusted",
             Self::OtherNode => "other-node",
             Self::Copy => "copy",
+            Self::OtherHistory => "other-history",
         }
     }
 }

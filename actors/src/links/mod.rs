@@ -43,7 +43,7 @@ pub(crate) mod throttle;
 mod window;
 
 pub use counts::DropCounts;
-pub use failures::{FailingLink, LinkFault, Troubles};
+pub use failures::{FailingLink, LinkFault, OtherHistory, Troubles};
 pub use inbox::{Credit, Inbox};
 pub use link::MAX_CONTROL;
 pub use packet_loss::PacketLoss;
@@ -90,6 +90,15 @@ pub trait Links: Send + Sync + 'static {
 
     /// Closes the link to `node`, if there is one. It is dialled again if it is still a target.
     fn close(&self, node: NodeId);
+
+    /// Closes the link to `node`, which has turned out to have another history, and lists it in [`Links::troubles`].
+    fn refuse_history(&self, node: NodeId) {
+        self.close(node);
+    }
+
+    /// Finds out in the background if the process at this address has another history, and if so lists it in
+    /// [`Links::troubles`].
+    fn check_history(&self, _addr: SocketAddr) {}
 
     /// Closes the link to `node` if nothing was received on it for `silence`. It is called when gossip suspects a node,
     /// because gossip is wrong too often to close an active link (F15 in `docs/internals/rules.md`).
@@ -191,6 +200,13 @@ pub enum LinkEvent {
         /// The newest cluster version that its build may speak.
         speaks: protocol::version::Version,
     },
+    /// The peer of the link that comes up next has this history, which does not conflict with ours.
+    History {
+        /// The peer.
+        node: NodeId,
+        /// Its history.
+        history: Box<protocol::history::History>,
+    },
     /// A link can be used in both directions.
     Up(Peer),
     /// A link that was up has ended. Messages in flight may or may not have arrived.
@@ -259,7 +275,7 @@ pub enum Closed {
     Stalled,
     /// A newer link to the same node replaced it.
     Replaced,
-    /// The peer is in another cluster.
+    /// The peer is in another cluster, or has another history of this one.
     OtherCluster,
     /// The peer broke the rules of the link: it exceeded its window or sent an invalid frame.
     Violation,
@@ -340,6 +356,9 @@ pub enum Refusal {
         /// The higher version.
         newer: u8,
     },
+    /// The committed entries of the two sides contradict each other.
+    #[error("it has another history of this cluster")]
+    OtherHistory,
 }
 
 /// The reason why a message was not sent.

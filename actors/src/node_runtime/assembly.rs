@@ -37,7 +37,7 @@ use crate::connector;
 use crate::election::{self, ElectionActor, KnownMaster, Views};
 use crate::fatal::Fatal;
 use crate::join_names::JoinAddresses;
-use crate::links::cluster::JoinGate;
+use crate::links::cluster::{HistorySource, JoinGate};
 use crate::links::{self, Inbox, Links, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::MailboxSender;
@@ -109,7 +109,7 @@ struct StateMachines {
 
 /// Starts a node.
 pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<ActorThreadParts, StartError> {
-    // Step 1: open the store, and check that this process may use its identity.
+    // Step 1: open the store, create the state machines, and check that this process may use its identity.
     let (log_store, durable) = open_store(&settings)?;
     check_directory_fits(&settings, &durable)?;
     let (node, incarnation, identity) = (durable.node, durable.incarnation, identity(&settings, &durable));
@@ -121,7 +121,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     // If the data directory is a copy, such as a cloned disk image, another process may run with the same identity.
     // `refuse_copy` asks the other nodes about that, and makes the start fail if it finds one.
     let other_nodes = addresses_to_ask(&settings).await;
-    refuse_copy(&settings, &identity, tls.as_ref(), &other_nodes).await?;
+    let StateMachines { mut replica, master: master_machine, worker: worker_machine, client: client_machine } =
+        state_machines(&settings, durable);
+    refuse_copy(&settings, &identity, &replica.history(), tls.as_ref(), &other_nodes).await?;
     // The notes, small files beside the log, cannot be written earlier: until the store was open, the directory could
     // belong to another process.
     settings.notes.at_start.iter().try_for_each(NoteFile::write)?;
@@ -134,7 +136,12 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let token_workers_for_admission = token_workers.subscribe();
     let (credential_request_sender, credential_requests) = mpsc::channel(admission::REQUESTS_MAX);
     let gate = JoinGate { workers: token_workers.subscribe(), requests: credential_request_sender };
-    let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
+    // The links' requests for the history wait in this channel until the replica's actor runs.
+    let (history_source, mut history_requests) = mpsc::unbounded_channel();
+    let history_source = HistorySource(history_source);
+    let (links, inbox, fatal) =
+        open_links(&settings, identity.clone(), tls.clone(), gate, history_source.clone()).await?;
+    replica.listen_before_founding(settings.clock.now() + settings.founding_delay);
     // The store's callback needs `Outbound`, which needs a handle to the store. So the callback gets it later.
     let outbound_slot = Arc::new(OnceLock::new());
     let store_thread = StoreThread::start(Box::new(store_with_notes), on_store(Arc::clone(&outbound_slot)))?;
@@ -148,10 +155,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let archive = ArchiveThread::start(data_directory, settings.archive, outbound.clone(), fatal.clone())?;
     let violations = Violations::new(data_directory);
 
-    // Step 3: create the state machines, and start an actor for each under one supervisor.
-    let mastership = watch::Sender::new(KnownMaster { cluster: durable.cluster(), ..KnownMaster::default() });
-    let StateMachines { replica, master: master_machine, worker: worker_machine, client: client_machine } =
-        state_machines(&settings, durable);
+    // Step 3: start an actor for each state machine, under one supervisor.
+    let mastership = watch::Sender::new(KnownMaster { cluster: identity.cluster, ..KnownMaster::default() });
     // The channels and handles through which the actor of the replica publishes what it learns.
     let views = Views {
         mastership: mastership.clone(),
@@ -195,6 +200,12 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     tokio::spawn(fatal.guard("the watch of this node's role", role_reports));
     let voter_reports = report_voters_to_connector(views.voters.subscribe(), connector.clone());
     tokio::spawn(fatal.guard("the watch of the voters", voter_reports));
+    let replica_actor = election.clone();
+    tokio::spawn(async move {
+        while let Some(reply) = history_requests.recv().await {
+            replica_actor.send(election::Message::History(reply));
+        }
+    });
     let older_node = Arc::new(Notify::new());
     let floor_check = refuse_old_cluster(Arc::clone(&older_node), client.clone(), fatal.clone());
     tokio::spawn(fatal.guard("the check of the cluster version", floor_check));
@@ -202,7 +213,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
     // The other nodes may have been unreachable in step 1, so the check for a copy continues until there is a link.
-    let search = look_for_original(identity, tls, other_nodes, Arc::clone(&links), fatal.clone());
+    let insecure = matches!(settings.transport, Transport::Tcp { insecure: true, .. });
+    let search =
+        look_for_original(identity, history_source, tls, insecure, other_nodes, Arc::clone(&links), fatal.clone());
     tokio::spawn(fatal.guard("the search for a copy of this node", search));
     // This gives each state machine its first input.
     outbound.wake_all();
@@ -330,7 +343,6 @@ fn new_replica(settings: &Settings, durable: Durable, now: Nanos) -> Replica {
         speaks: settings.build.speaks,
     };
     let mut replica = Replica::new(config, durable, now).with_cron(settings.cron);
-    replica.listen_before_founding(now + settings.founding_delay);
     if settings.offer.never_votes {
         replica.never_vote();
     }
@@ -393,6 +405,7 @@ async fn open_links(
     identity: links::LinkIdentity,
     tls: Option<Arc<Tls>>,
     gate: JoinGate,
+    history: HistorySource,
 ) -> Result<(Arc<dyn Links>, Inbox, Fatal), StartError> {
     Ok(match &settings.transport {
         Transport::Tcp { listen, advertise, insecure, .. } => {
@@ -401,6 +414,7 @@ async fn open_links(
             let (links, inbox) = cluster::start(config).await?;
             // The gate admits the workers that join with a token.
             links.open_gate(gate);
+            links.compare_histories(history);
             links.replace_stalled_links(&settings.profile);
             let fatal = links.fatal();
             (links as Arc<dyn Links>, inbox, fatal)

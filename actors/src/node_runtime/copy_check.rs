@@ -3,19 +3,21 @@
 //!
 //! A starting node collects the addresses of other nodes (`addresses_to_ask`), and asks them before it opens its links
 //! (`refuse_copy`). It then keeps asking in the background until it has a link (`look_for_original`). The probe itself
-//! is in `links/cluster/copies.rs`.
+//! is in `links/cluster/copies`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::history::History;
 use protocol::sorting::CollectTree as _;
 use security::Tls;
 use tokio::task::JoinSet;
 
 use super::settings::{Settings, StartError, Storage, Transport};
 use crate::fatal::Fatal;
+use crate::links::cluster::HistorySource;
 use crate::links::{self, Links, cluster};
 
 /// Returns the addresses of other nodes, from the join list and from before the restart. Leaves out those to which this
@@ -50,12 +52,13 @@ pub(super) async fn addresses_to_ask(settings: &Settings) -> BTreeSet<SocketAddr
 pub(super) async fn refuse_copy(
     settings: &Settings,
     identity: &links::LinkIdentity,
+    history: &History,
     tls: Option<&Arc<Tls>>,
     known: &BTreeSet<SocketAddr>,
 ) -> Result<(), StartError> {
-    let Transport::Tcp { listen, advertise, .. } = settings.transport else { return Ok(()) };
+    let Transport::Tcp { listen, advertise, insecure, .. } = settings.transport else { return Ok(()) };
     let own = advertise.unwrap_or(listen);
-    match cluster::find_original(identity, own, None, tls, known.iter().copied()).await {
+    match cluster::find_original(identity, history, own, tls, insecure, known.iter().copied()).await {
         Some(at) => Err(StartError::Copy { node: identity.node, at }),
         None => Ok(()),
     }
@@ -67,7 +70,9 @@ pub(super) async fn refuse_copy(
 /// would wait forever and not report why.
 pub(super) async fn look_for_original(
     identity: links::LinkIdentity,
+    history: HistorySource,
     tls: Option<Arc<Tls>>,
+    insecure: bool,
     known: BTreeSet<SocketAddr>,
     links: Arc<dyn Links>,
     fatal: Fatal,
@@ -77,8 +82,9 @@ pub(super) async fn look_for_original(
         if known.is_empty() || links.peers().iter().any(|peer| peer.role == links::LinkRole::Node) {
             return;
         }
-        let known = known.iter().copied();
-        if let Some(at) = cluster::find_original(&identity, links.address(), None, tls.as_ref(), known).await {
+        let Some(history) = history.get().await else { return };
+        let (own, known) = (links.address(), known.iter().copied());
+        if let Some(at) = cluster::find_original(&identity, &history, own, tls.as_ref(), insecure, known).await {
             let node = identity.node;
             return fatal.raise(StartError::Copy { node, at }.to_string());
         }

@@ -2,6 +2,7 @@
 //!
 //! *Seeds* are the addresses that a node contacts to join. *Tags* are the key-value pairs that it gossips about itself.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -84,6 +85,8 @@ pub enum Input<'a> {
     Tags(CheckedTags),
     /// The new seeds. Those that were known before are forgotten.
     Seeds(Vec<SocketAddr>),
+    /// The processes that have another history of the cluster. Those that were known before are forgotten.
+    OtherHistories(BTreeSet<(NodeId, Incarnation)>),
     /// A master was elected.
     Master {
         /// Its epoch.

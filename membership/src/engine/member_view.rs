@@ -52,7 +52,6 @@ impl Engine {
             members: self.peers.all().map(|peer| (peer.id.node, peer.member())).collect(),
             master: self.broadcasts.lock().master,
             is_connected: self.is_connected,
-            is_duplicate: self.has_reported_duplicate,
         }
     }
 

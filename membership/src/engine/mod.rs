@@ -68,7 +68,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::{Foca, OwnedNotification, Timer};
-use protocol::{Epoch, Nanos, NodeId};
+use protocol::{Epoch, Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -134,10 +134,10 @@ pub struct Engine {
     is_connected: bool,
     /// The latest direct probe: its target, number and time. The response gives the round-trip time.
     ping: Option<(Identity, u8, Nanos)>,
-    /// Recent times at which another process with this node's identity was seen.
-    duplicate_sightings: VecDeque<Nanos>,
-    /// True if the application was told of another process with this node's identity.
-    has_reported_duplicate: bool,
+    /// The addresses of the copies that were reported recently, with the time.
+    reported_copies: BTreeMap<SocketAddr, Nanos>,
+    /// The processes that the links have refused because of their history.
+    other_histories: BTreeSet<(NodeId, Incarnation)>,
 
     started_at: Nanos,
     /// The time of the next attempt to join.
@@ -213,8 +213,8 @@ impl Engine {
             is_joined: false,
             is_connected: false,
             ping: None,
-            duplicate_sightings: VecDeque::new(),
-            has_reported_duplicate: false,
+            reported_copies: BTreeMap::new(),
+            other_histories: BTreeSet::new(),
             started_at: now,
             rejoin_at: now,
             sync_at: Nanos::NEVER,
@@ -259,6 +259,7 @@ impl Engine {
             (EnginePhase::Running, Input::Time) => self.on_time(now, effects),
             (EnginePhase::Running, Input::Tags(tags)) => self.on_tags(now, tags, effects),
             (EnginePhase::Running, Input::Seeds(seeds)) => self.on_seeds(now, seeds, effects),
+            (EnginePhase::Running, Input::OtherHistories(processes)) => self.other_histories = processes,
             (EnginePhase::Running, Input::Master { epoch, node }) => self.on_master(now, epoch, node, effects),
             (EnginePhase::Running, Input::Remove(node)) => self.on_remove(now, node, effects),
             (EnginePhase::Running, Input::Leave) => self.on_leave(now, effects),
@@ -314,10 +315,8 @@ impl Engine {
             return;
         };
 
-        // Notice another process that uses this node's identity, and ignore senders that must not be listed.
-        if self.is_duplicate_identity(&header.src) || rows.iter().any(|row| self.is_duplicate_identity(row.id())) {
-            self.on_duplicate(now, effects);
-        }
+        // Ignore senders that must not be listed.
+        self.note_copy(now, &header.src, effects);
         if !self.admit_sender(header.src, from, effects) {
             return;
         }

@@ -117,19 +117,17 @@ impl Engine {
         self.phase = EnginePhase::Leaving { left: left - 1, at: now + self.timing.gossip.min(LEAVE_GAP_MAX) };
     }
 
-    /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
-    /// three within ten seconds are reported. Gossip cannot tell which of the two processes runs on the copy of the
-    /// data directory. Only the links show that: no other node has a link with the copy.
-    pub(super) fn on_duplicate(&mut self, now: Nanos, effects: &mut GossipEffects) {
-        self.duplicate_sightings.push_back(now);
-        self.duplicate_sightings.retain(|at| now.since(*at) <= DUPLICATE_WINDOW);
-        if self.duplicate_sightings.len() < DUPLICATE_SIGHTINGS {
+    /// Reports the sender of a message if it may run on a copy of a data directory. Gossip cannot tell which of two
+    /// processes has the real data. Only the links can.
+    pub(super) fn note_copy(&mut self, now: Nanos, sender: &Identity, effects: &mut GossipEffects) {
+        if !self.is_unwelcome(sender) {
             return;
         }
-        self.duplicate_sightings.clear();
-        self.has_reported_duplicate = true;
-        let node = self.me().node;
-        self.emit(ViewEvent::DuplicateNode(node), effects);
+        self.reported_copies.retain(|_, at| now.since(*at) < COPY_PAUSE);
+        if self.reported_copies.len() < COPIES_MAX && !self.reported_copies.contains_key(&sender.link) {
+            self.reported_copies.insert(sender.link, now);
+            self.emit(ViewEvent::Copy(sender.link), effects);
+        }
     }
 
     /// Returns true for an identity of this node that is greater than the present one. Identities are ordered by their
@@ -141,10 +139,12 @@ impl Engine {
 
     /// Returns true if the messages of this identity must be ignored, because it may run on a copy of a data directory.
     /// That applies to another process of this node, and to a later process of a member that is still alive elsewhere.
+    /// A process with another history never takes the place of a member elsewhere, and never defends its own.
     pub(super) fn is_unwelcome(&self, identity: &Identity) -> bool {
+        let has_other_history = |id: &Identity| self.other_histories.contains(&(id.node, id.incarnation));
         // `addr` is the address for gossip, and `link` is the address for links.
         let is_copy = |peer: &MemberRecord| {
-            peer.state == MemberState::Alive
+            (has_other_history(identity) || (peer.state == MemberState::Alive && !has_other_history(&peer.id)))
                 && identity.incarnation > peer.id.incarnation
                 && (identity.addr, identity.link) != (peer.id.addr, peer.id.link)
         };
@@ -158,8 +158,8 @@ const LEAVE_MESSAGES: u32 = 3;
 /// Maximum time between two leave messages.
 const LEAVE_GAP_MAX: Duration = Duration::from_millis(100);
 
-/// Number of messages from another process with this node's identity that are reported as a duplicate.
-const DUPLICATE_SIGHTINGS: usize = 3;
+/// Time between two reports of the same copy.
+const COPY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Time within which these messages must arrive.
-const DUPLICATE_WINDOW: Duration = Duration::from_secs(10);
+/// Maximum number of copies that are reported within that time.
+const COPIES_MAX: usize = 16;

@@ -123,11 +123,9 @@ impl Engine {
     /// Merges the member table of another node into this one, and responds.
     pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut GossipEffects) {
         let sender = sync.from;
+        self.note_copy(now, &sender, effects);
         // A message with this node's id is its own, unless another process runs on a copy of its data directory.
         if sender.node == self.me().node {
-            if self.is_duplicate_identity(&sender) {
-                self.on_duplicate(now, effects);
-            }
             return;
         }
         // A sender that was removed from the table is told to renew its identity first.
@@ -213,9 +211,6 @@ impl Engine {
     fn apply_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut GossipEffects) {
         let me = *self.me();
         let Some(own) = entries.iter().find(|entry| entry.id.node == me.node) else { return };
-        if self.is_duplicate_identity(&own.id) {
-            self.on_duplicate(now, effects);
-        }
         if own.id == me && own.state != EntryState::Alive {
             let outcome =
                 self.foca.apply_many(std::iter::once(foca_row(own)), /* gossip */ true, &mut self.outbox);

@@ -225,8 +225,8 @@ impl World {
             };
             assert_eq!(brief(&view), brief(replayed), "node {index}");
             assert_eq!(
-                (view.version, view.master, view.is_connected, view.is_duplicate),
-                (replayed.version, replayed.master, replayed.is_connected, replayed.is_duplicate),
+                (view.version, view.master, view.is_connected),
+                (replayed.version, replayed.master, replayed.is_connected),
                 "node {index}"
             );
         }

@@ -14,7 +14,6 @@ use protocol::profile::Profile;
 use protocol::state::majority_zone;
 use protocol::version::Version;
 
-use super::clock::{self, ClockOffset};
 use super::finding::{Finding, FindingLevel, list, size};
 use super::limits;
 use super::nodes::{NodeResponses, NodeSurvey};
@@ -57,8 +56,7 @@ impl ClusterResponses {
         status.map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
     }
 
-    /// Judges the responses. With `checks_this_machine`, the clock and the limits of this machine are compared with the
-    /// cluster.
+    /// Judges the responses. With `checks_this_machine`, the limits of this machine are compared with the cluster.
     pub(super) fn judge(self, checks_this_machine: bool, profile: &Profile) -> Vec<Finding> {
         let Self { members, roster, quota, problems, nodes: NodeSurvey { answers, missing } } = self;
         let mut findings = missing;
@@ -74,9 +72,6 @@ impl ClusterResponses {
         findings.extend(problems.into_iter().filter_map(judge_problem));
         findings.extend(judge_election(&answers));
         findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
-        let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
-        let own = checks_this_machine.then(|| ("this machine".to_owned(), ClockOffset::NONE));
-        findings.extend(clock::judge(&clocks.chain(own).collect::<Vec<_>>()));
         findings
     }
 }
@@ -280,6 +275,8 @@ fn judge_problem(problem: ClusterProblem) -> Option<Finding> {
             ("archive", "finished tasks")
         }
         ProblemCode::SlowDisk => ("writes", "recent commits"),
+        ProblemCode::Clock => ("clocks", "date"),
+        ProblemCode::OtherHistory | ProblemCode::GoneBack => ("history", "committed writes"),
         ProblemCode::SlowNode => ("cpu", "recent timers"),
         _ => return None,
     };

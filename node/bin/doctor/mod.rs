@@ -17,7 +17,6 @@
 //! * Only addresses that the user or the cluster names are asked.
 
 mod certificates;
-mod clock;
 mod cluster;
 mod data_directory;
 mod disk;

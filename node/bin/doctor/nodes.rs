@@ -1,4 +1,4 @@
-//! The nodes of a cluster, each asked over HTTP for its status, its clock and its metrics.
+//! The nodes of a cluster, each asked over HTTP for its status and its metrics.
 //!
 //! A node may serve HTTP only on its own machine. Such a node is not asked from another one.
 
@@ -16,7 +16,6 @@ use futures_util::future::join_all;
 use protocol::profile::Profile;
 use protocol::sorting::{CollectTree as _, OrderBy as _};
 
-use super::clock::ClockOffset;
 use super::disk::slow_writes;
 use super::finding::{Finding, FindingLevel, list};
 
@@ -33,7 +32,6 @@ pub(super) struct NodeSurvey {
 #[derive(Debug)]
 pub(super) struct NodeResponses {
     pub(super) status: Status,
-    pub(super) clock: Option<ClockOffset>,
     /// The durations of its writes, if it has written often enough.
     writes: Option<Histogram>,
     /// The time since it entered its epoch, in seconds.
@@ -93,7 +91,7 @@ impl NodeResponses {
     /// Creates a response without metrics of the disk.
     #[cfg(test)]
     pub(super) fn new(status: Status, epoch_age_s: Option<i64>) -> Self {
-        Self { status, clock: None, writes: None, epoch_age_s }
+        Self { status, writes: None, epoch_age_s }
     }
 
     /// Judges the disk of the node.
@@ -120,21 +118,15 @@ fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
 }
 
 async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnostic> {
-    // The header `Date` of a response shows the node's clock. The overview takes the node the least time, so its date
-    // is the most exact.
-    let sent = actors::unix_ms();
-    let reply = client.send_to(address, monitoring::OVERVIEW.at(())).await?;
-    let received = actors::unix_ms();
-    let clock = reply.header("date").and_then(|date| ClockOffset::new(date, sent, received));
     let (status, metrics) = tokio::join!(
         client.send_to(address, status::STATUS.at(())),
         client.send_to(address, monitoring::METRICS.at(())),
     );
     let status = status?.answer()?;
     // Without metrics, some checks are left out.
-    let Ok(metrics) = metrics else { return Ok(NodeResponses { status, clock, writes: None, epoch_age_s: None }) };
+    let Ok(metrics) = metrics else { return Ok(NodeResponses { status, writes: None, epoch_age_s: None }) };
     let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));
-    Ok(NodeResponses { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
+    Ok(NodeResponses { status, writes, epoch_age_s: epoch_age_s(&metrics) })
 }
 
 /// Judges the nodes that did not respond. In a large cluster they share a finding, with the error of the first.

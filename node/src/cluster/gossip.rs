@@ -175,7 +175,7 @@ impl MemberEventForwarder {
                 self.membership_feed.tell(MemberUpdate::Down { node: member.node, incarnation: member.incarnation });
             }
             ViewEvent::Left(member) => self.membership_feed.tell(MemberUpdate::Left(member.node)),
-            ViewEvent::DuplicateNode(_) => self.membership_feed.tell(MemberUpdate::Doubled),
+            ViewEvent::Copy(link) => self.membership_feed.tell(MemberUpdate::Copy(link)),
             ViewEvent::Forgotten(node) => {
                 self.foreigners.remove(&node);
                 self.reported.remove(&node);

@@ -217,7 +217,7 @@ fn to_member_event(event: &ViewEvent, view: &View) -> Option<MemberEvent> {
         | ViewEvent::Master { .. }
         | ViewEvent::Isolated
         | ViewEvent::Connected
-        | ViewEvent::DuplicateNode(_)
+        | ViewEvent::Copy(_)
         | ViewEvent::SelfDeclaredDown => return None,
     })
 }

@@ -5,6 +5,7 @@
 //! errors of a node without a master all describe them in the words of this module.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use actors::links::{FailingLink, LinkFault, PacketLoss};
@@ -24,6 +25,8 @@ pub(crate) struct Symptoms {
     pub(crate) loss: Option<PacketLoss>,
     /// The working master that this node cannot reach.
     pub(crate) cut_off_from: Option<NodeId>,
+    /// The node id and the address of a process with another history of the cluster.
+    pub(crate) other_history: Option<(NodeId, SocketAddr)>,
     /// True if this node is a voter and has known no working master for some seconds. Gossip keeps naming the last
     /// master, so other nodes need this to tell an outage from their own isolation.
     pub(crate) is_leaderless: bool,
@@ -56,6 +59,7 @@ impl Symptoms {
             loss: node_and_detail(LOSS)
                 .and_then(|(node, percent)| Some(PacketLoss { node, percent: percent.parse().ok()? })),
             cut_off_from: tags.get(CUT).and_then(|node| parse_node(node)),
+            other_history: node_and_detail(HISTORY).and_then(|(node, addr)| Some((node, addr.parse().ok()?))),
             is_leaderless: tags.contains_key(LEADERLESS),
         }
     }
@@ -72,6 +76,7 @@ impl Symptoms {
             (LINK, self.link.map(|FailingLink { node, fault }| format!("{node}.{}", fault.as_str()))),
             (LOSS, self.loss.map(|PacketLoss { node, percent }| format!("{node}.{percent}"))),
             (CUT, self.cut_off_from.map(|node| node.to_string())),
+            (HISTORY, self.other_history.map(|(node, addr)| format!("{node}.{addr}"))),
             (LEADERLESS, self.is_leaderless.then(String::new)),
         ];
         all.into_iter().filter_map(|(tag, value)| Some((tag.to_owned(), value?)))
@@ -90,13 +95,14 @@ impl Symptoms {
     }
 
     /// Describes the symptoms of the node `name`. Each kind of symptom has a fixed position in the result.
-    pub(crate) fn in_words(self, name: &str, name_of: impl Fn(NodeId) -> String) -> [Option<String>; 5] {
+    pub(crate) fn in_words(self, name: &str, name_of: impl Fn(NodeId) -> String) -> [Option<String>; 6] {
         [
             self.disk.map(|disk| slow_disk(name, disk)),
             self.late_ms.map(|ms| late_timers(name, ms)),
             self.link.map(|link| failing_link(name, &name_of(link.node), link.fault)),
             self.loss.map(|loss| packet_loss(name, &name_of(loss.node), loss.percent)),
             self.cut_off_from.map(|master| cut_off(name, &name_of(master))),
+            self.other_history.map(|(node, addr)| other_history(name, &name_of(node), addr)),
         ]
     }
 }
@@ -135,6 +141,12 @@ pub(crate) fn cut_off(name: &str, master: &str) -> String {
     format!("{} cannot reach the master {}, so it runs no tasks", name.escape_debug(), master.escape_debug())
 }
 
+/// Describes a process at `addr` that runs as the node `peer`, and has another history than the node `name`.
+pub(crate) fn other_history(name: &str, peer: &str, addr: SocketAddr) -> String {
+    let (name, peer) = (name.escape_debug(), peer.escape_debug());
+    format!("{name} refuses {peer} at {addr}, which has another history of this cluster: disks were cloned or restored")
+}
+
 /// Returns the remedy for a link that fails.
 pub(crate) fn link_hint(fault: LinkFault) -> &'static str {
     match fault {
@@ -162,6 +174,7 @@ pub(crate) fn link_hint(fault: LinkFault) -> &'static str {
         LinkFault::OtherNode => {
             "check `tenure node --advertise` on the second node; the first one logs which node answers"
         }
+        LinkFault::OtherHistory => OTHER_HISTORY_HINT,
         LinkFault::Copy => {
             "stop the process that runs on a copy of a data directory; the logs of both nodes name its address"
         }
@@ -176,6 +189,11 @@ fn ms_text(ms: u32) -> String {
 pub(crate) const SLOW_DISK_HINT: &str = "check the disk of its data directory for errors, other heavy writers and \
      exhausted IOPS or burst credit; the node catches up automatically when its disk recovers";
 
+/// The remedy for two histories of one cluster.
+pub(crate) const OTHER_HISTORY_HINT: &str = "keep all data directories; stop the nodes that run on cloned disks, as in \
+     a drill; if voters were restored from disk snapshots, stop all nodes, and use `tenure node recover` on one \
+     directory; a restored one lacks acknowledged writes, even if its last entry is the newest";
+
 // The names of the tags, except for `HANGS`, which is a value of the tag `SLOW`.
 const SLOW: &str = "slow";
 const HANGS: &str = "hangs";
@@ -183,6 +201,7 @@ const LATE: &str = "late";
 const LINK: &str = "link";
 const LOSS: &str = "loss";
 const CUT: &str = "cut";
+const HISTORY: &str = "history";
 const LEADERLESS: &str = "leaderless";
 
 #[cfg(test)]
@@ -200,6 +219,7 @@ mod tests {
                 link: Some(FailingLink { node, fault }),
                 loss: Some(PacketLoss { node, percent: 20 }),
                 cut_off_from: Some(node),
+                other_history: Some((node, ([127, 0, 0, 1], 7400).into())),
                 is_leaderless: true,
             };
             assert_eq!(Symptoms::from_tags(&symptoms.tags().collect()), symptoms);
@@ -220,7 +240,7 @@ mod tests {
     #[test]
     fn values_of_a_later_release_are_ignored() {
         for value in ["", ".", "x", "a.new-fault", "a.999", "-1", "99999999999999999999"] {
-            let tags = [SLOW, LATE, LINK, LOSS, CUT].map(|tag| (tag.to_owned(), value.to_owned()));
+            let tags = [SLOW, LATE, LINK, LOSS, CUT, HISTORY].map(|tag| (tag.to_owned(), value.to_owned()));
             assert_eq!(Symptoms::from_tags(&tags.into()), Symptoms::default(), "{value}");
         }
     }

@@ -78,6 +78,9 @@ impl dyn NodeAccess {
     /// tries the causes in turn: this node is cut off, the bootstrap is waiting, no voter is known, enough voters
     /// respond but none leads, and finally that there is no quorum.
     fn explain_missing_master(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        if let Some(witness) = status.gone_back {
+            return gone_back(&self.name_of(witness));
+        }
         // `master_fresh` is true if this node has heard from a working master recently.
         if let Some(cut_off) = self.cut_off().filter(|_| !status.master_fresh) {
             return cut_off;
@@ -207,6 +210,16 @@ impl dyn NodeAccess {
         };
         members.iter().filter(is_relevant).flat_map(in_words).flatten().collect()
     }
+}
+
+/// Describes voters that lack writes which the node `witness` has seen, with the remedy.
+pub(crate) fn gone_back(witness: &str) -> Diagnostic {
+    let witness = witness.escape_debug();
+    let message = format!("the voters have gone back in time: most of them lack writes of which {witness} knows");
+    Diagnostic::new(Code::NoQuorum, message).hint(format!(
+        "their disks were probably restored from snapshots; keep all data directories, and start every voter that was \
+         not restored; if there is none, stop all nodes, {RECOVER}"
+    ))
 }
 
 /// Adds to a diagnostic the names of the join list that cannot be looked up, if there are any, each with the reason.

@@ -19,10 +19,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use platform::local_users::PeerUser;
+use protocol::history::History;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
+use super::copies::histories;
 use super::handshakes::{HandshakeTurn, Handshakes};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
@@ -63,10 +65,10 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, listener: TcpListener) {
 /// whose hello is invalid or late is counted as a stranger.
 async fn greet(shared: Arc<SharedLinkState>, stream: TcpStream, from: SocketAddr, turn: HandshakeTurn) {
     let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from, turn)).await {
-        Ok(Ok(Some((stream, ours, theirs)))) => {
+        Ok(Ok(Some((stream, ours, theirs, history)))) => {
             let _admission = shared.admission.lock().await;
             let has_dialled = false;
-            return shared.begin(stream, from, &ours, theirs, has_dialled);
+            return shared.begin(stream, from, &ours, theirs, history, has_dialled);
         }
         Ok(Ok(None)) => return,
         Ok(Err(error)) => match hello::refusal(&error) {
@@ -119,14 +121,14 @@ async fn turn_away(shared: &SharedLinkState, stream: TcpStream, from: SocketAddr
 }
 
 /// Serves a new connection. Its first four bytes tell whether it carries a request for credentials, files or outputs,
-/// another protocol, or a hello. For a hello, returns the stream, our hello and the peer's hello if both sides want a
-/// link.
+/// another protocol, or a hello. For a hello, returns the stream, our hello, and the peer's hello and history if both
+/// sides want a link.
 async fn exchange(
     shared: &SharedLinkState,
     mut stream: TcpStream,
     from: SocketAddr,
     turn: HandshakeTurn,
-) -> io::Result<Option<(HelloStream, Hello, Hello)>> {
+) -> io::Result<Option<(HelloStream, Hello, Hello, Option<History>)>> {
     stream::tune(&stream)?;
     let mut first_bytes = [0; 4];
     let peeked_len = stream.peek(&mut first_bytes).await?;
@@ -177,7 +179,13 @@ async fn exchange(
     // Respond, and let the caller decide whether the connection becomes a link.
     let may_link = refusal.is_none() && theirs.node != ours.node;
     let may_claim = matches!(refusal, Some(Refusal::OtherCluster { .. })) && theirs.role == LinkRole::Node;
-    hello::write(&mut stream, &Answer { hello: ours.clone(), refusal }).await?;
+    let answer = Answer { hello: ours.clone(), refusal };
+    hello::write(&mut stream, &answer).await?;
+    let mut history = None;
+    if histories::are_exchanged(&theirs, &answer) {
+        let Ok(compatible) = shared.compare(&mut stream, &theirs, theirs.address(from)).await? else { return Ok(None) };
+        history = Some(compatible);
+    }
     if may_claim && hello::read::<Decision>(&mut stream).await? == Decision::Claim {
         shared.table.report(LinkEvent::Claimed { cluster: theirs.cluster });
     }
@@ -186,7 +194,7 @@ async fn exchange(
         return Ok(None);
     }
     let decision: Decision = hello::read(&mut stream).await?;
-    Ok((decision == Decision::Link).then_some((stream, ours, theirs)))
+    Ok((decision == Decision::Link).then_some((stream, ours, theirs, history)))
 }
 
 /// Returns a refusal if this process has a link to a later incarnation of the same node.

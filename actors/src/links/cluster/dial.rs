@@ -48,6 +48,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::copies::histories;
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
 use super::{SharedLinkState, stream, users};
@@ -129,7 +130,7 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_
                     shared.note_dial(addr, outcome.fault());
                     attempt += 1;
                     last_dial_at = Instant::now();
-                    is_foreign = matches!(outcome, DialOutcome::Foreign);
+                    is_foreign = matches!(outcome, DialOutcome::Foreign | DialOutcome::Failed(LinkFault::OtherHistory));
                     is_busy = matches!(outcome, DialOutcome::Busy);
                     closed_since =
                         matches!(outcome, DialOutcome::Closed(_)).then(|| closed_since.unwrap_or(last_dial_at));
@@ -224,6 +225,7 @@ async fn shake_hands(
             return if security::is_clock_error(&error) { DialOutcome::Failed(LinkFault::Clock) } else { refused };
         }
     };
+    let are_histories_exchanged = histories::are_exchanged(&ours, &answer);
     let (theirs, their_objection) = (answer.hello, answer.refusal);
 
     // The certificate of the other side must belong to the process that its hello names.
@@ -237,6 +239,16 @@ async fn shake_hands(
         return DialOutcome::Foreign;
     }
 
+    // A process with another history is refused before its objection counts, which might stop this node.
+    let mut history = None;
+    if are_histories_exchanged {
+        match shared.compare(&mut stream, &theirs, addr).await {
+            Ok(Ok(compatible)) => history = Some(compatible),
+            Ok(Err(why)) => return shared.refuse(addr, why),
+            Err(_) => return DialOutcome::Busy,
+        }
+    }
+
     // This process has dialled its own address.
     if theirs.node == ours.node && theirs.incarnation == ours.incarnation {
         return DialOutcome::Settled(theirs.node);
@@ -245,6 +257,8 @@ async fn shake_hands(
     if theirs.node == ours.node && theirs.cluster_name == ours.cluster_name {
         return shared.refuse(addr, shared.refuse_double(&theirs, addr));
     }
+
+    shared.stop_if_replaced(their_objection.as_ref(), addr);
 
     // A refusal is worded from the view of the side that found it. So our own is preferred to the one in the response.
     // The `cookie` is a hash of the cluster's name and secret.
@@ -297,7 +311,7 @@ async fn shake_hands(
         shared.table.close(&stalled, Closed::Stalled);
     }
     let has_dialled = true;
-    shared.begin(stream, addr, &ours, theirs, has_dialled);
+    shared.begin(stream, addr, &ours, theirs, history, has_dialled);
     DialOutcome::Settled(node)
 }
 

@@ -3,7 +3,8 @@
 //!
 //! 1. The *dialler*, the side that has opened the connection, sends its [`Hello`].
 //! 2. The other side responds with its own hello, and with a refusal if it has a reason.
-//! 3. The dialler sends its `Decision`: the stream becomes a link, or is closed.
+//! 3. Two nodes exchange their histories (see `copies/histories.rs`).
+//! 4. The dialler sends its `Decision`: the stream becomes a link, or is closed.
 //!
 //! So a node can find out which node is at an address without making a link, even if the address turns out to be its
 //! own. If there are two streams between the same nodes, one is closed before it becomes a link.
@@ -13,7 +14,8 @@
 //!
 //! # Invariants
 //!
-//! * No message of the hello is longer than [`MAX_HELLO`] bytes, and the whole hello takes at most [`DEADLINE`].
+//! * No message of the hello but a history is longer than [`MAX_HELLO`] bytes, and the whole hello takes at most
+//!   [`DEADLINE`].
 //! * Not one byte after the hello is read from the stream.
 
 use std::io;
@@ -48,7 +50,7 @@ pub(super) struct Hello {
     /// The address at which it listens. If the IP is unspecified, the source address of the stream is used.
     pub addr: SocketAddr,
     /// The random part of its gateway's name. It differs in every process, so a gateway is never confused with another
-    /// one.
+    /// one. See also [`HISTORY_MARK`].
     pub gateway: u64,
     /// Its random number for the link. The peer writes this number into each envelope that it sends.
     pub link: u64,
@@ -96,6 +98,11 @@ impl Hello {
         }
     }
 
+    /// Returns true if the sender is a node, and its build compares histories.
+    pub(super) fn sends_history(&self) -> bool {
+        self.gateway >> 32 == HISTORY_MARK && self.role.is_node()
+    }
+
     /// Returns the name that the certificate of the sender must have.
     pub(super) fn name(&self) -> CertificateName {
         name(&self.cluster_name, self.node, self.role)
@@ -126,6 +133,11 @@ impl Hello {
         }
         None
     }
+}
+
+/// Returns a new value for [`Hello::gateway`].
+pub(super) fn new_gateway() -> u64 {
+    (HISTORY_MARK << 32) | u64::from(rand::random::<u32>())
 }
 
 /// Returns the name of a process in its certificate.
@@ -201,6 +213,10 @@ pub(super) fn refusal(error: &io::Error) -> Option<Refusal> {
 /// The version of the hello, which is the same in all builds. The encodings of the other messages follow from the
 /// version of the cluster (`protocol::version`).
 pub(super) const VERSION: u8 = 2;
+
+/// The upper half of [`Hello::gateway`] in a build that compares histories. The builds of cluster version 11 refuse a
+/// hello with another version or a further field, and choose all 64 bits at random.
+const HISTORY_MARK: u64 = 0x4849_5354;
 
 /// Limit for the whole hello.
 pub(super) const DEADLINE: Duration = Duration::from_secs(3);

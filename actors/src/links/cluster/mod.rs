@@ -19,7 +19,7 @@
 //!
 //! * Unencrypted streams stay on loopback, between processes of the node's user and root (see `users.rs`), unless
 //!   `insecure` is set. Then a warning is logged every minute.
-//! * If two running processes have the same identity, the one with a link stays (see `copies.rs`).
+//! * If two running processes have the same identity, the one with a link stays (see `copies`).
 //! * If two nodes dial each other at the same time, both keep the link that the greater NodeId dialled. A half-open
 //!   link, which only one side still has, is replaced by a new one.
 
@@ -34,6 +34,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::local_users::LocalUsers;
 use protocol::client::ClusterChoice;
+use protocol::history::History;
 use protocol::{ClusterId, NodeId};
 use ractor::{ActorCell, ActorRef};
 use security::{CertificateName, Keyring, Tls, Warnings, audit, unix_time};
@@ -43,6 +44,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::copies::find_original;
+pub(crate) use self::copies::histories::HistorySource;
+use self::copies::histories::OtherHistories;
 pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
 use self::exchange::Exchanges;
 pub use self::exchange::FileExchange;
@@ -58,7 +61,8 @@ use super::failures::{LinkFailures, LinkFault, Troubles};
 use super::packet_loss::PacketLosses;
 use super::table::{LinkTable, NewPeer, next_generation};
 use super::{
-    Closed, DialTarget, DropCounts, Inbox, LinkIdentity, LinkRole, Links, MessageClass, Peer, Refusal, SendError,
+    Closed, DialTarget, DropCounts, Inbox, LinkEvent, LinkIdentity, LinkRole, Links, MessageClass, OtherHistory, Peer,
+    Refusal, SendError,
 };
 use crate::fatal::Fatal;
 use crate::supervisor::{ShutdownFlag, Supervisor};
@@ -153,6 +157,10 @@ struct SharedLinkState {
     local_users: Option<LocalUsers>,
     /// The workers that have joined with a join token, and so may have links. Unset if this process has no such list.
     gate: OnceLock<JoinGate>,
+    /// The history of this process. Unset if it has no replica.
+    history: OnceLock<HistorySource>,
+    /// The processes that were refused because of their history, which `troubles` reports.
+    other_histories: Mutex<OtherHistories>,
     /// The requests for task logs, outputs and files, which use separate connections.
     exchanges: Exchanges,
     /// The callers that were logged because they got no link, with the reason.
@@ -239,7 +247,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     let supervisor = Supervisor::start("links", node, fatal.clone()).await;
     let gateway_actor = LinkGateway::spawn(table.clone(), supervisor.get_cell()).await;
     let shared = Arc::new(SharedLinkState {
-        gateway: rand::random(),
+        gateway: hello::new_gateway(),
         gateway_actor: gateway_actor.map_err(|error| StartError::LinkGateway(error.to_string()))?,
         table,
         address: advertise.unwrap_or(bound),
@@ -248,6 +256,8 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         insecure,
         local_users,
         gate: OnceLock::new(),
+        history: OnceLock::new(),
+        other_histories: Mutex::default(),
         exchanges: Exchanges::default(),
         logged_refusals: Mutex::default(),
         targets: Mutex::default(),
@@ -339,6 +349,18 @@ impl Links for ClusterLinks {
         self.shared.table.close_node(node, Closed::BySelf);
     }
 
+    fn refuse_history(&self, node: NodeId) {
+        if let Some(link) = self.shared.table.link(node) {
+            let Peer { incarnation, addr, .. } = link.peer;
+            self.shared.note_other_history(OtherHistory { node, incarnation, addr });
+            self.shared.table.close(&link, Closed::OtherCluster);
+        }
+    }
+
+    fn check_history(&self, addr: SocketAddr) {
+        self.shared.check_history(addr);
+    }
+
     fn close_if_silent(&self, node: NodeId, silence: Duration) {
         self.shared.table.close_if_silent(node, silence);
     }
@@ -368,7 +390,8 @@ impl Links for ClusterLinks {
         let dials =
             self.shared.targets.lock().iter().filter_map(|(addr, target)| Some((*addr, target.fault?))).collect();
         let failing = self.shared.failures.lock().failing(now);
-        Troubles { failing, dials, loss: self.shared.losses.lock().heaviest(now) }
+        let other_histories = self.shared.other_histories.lock().recent();
+        Troubles { failing, dials, other_histories, loss: self.shared.losses.lock().heaviest(now) }
     }
 
     fn output(&self) -> Option<FileExchange> {
@@ -400,6 +423,7 @@ impl SharedLinkState {
         from: SocketAddr,
         ours: &Hello,
         theirs: Hello,
+        history: Option<History>,
         is_dialled_by_us: bool,
     ) {
         // Describe the peer, and split the stream: `guard` can close the socket, `ended` reports its end, and `halves`
@@ -420,6 +444,10 @@ impl SharedLinkState {
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
         if ours.cluster == ClusterId::NONE && cluster != ClusterId::NONE {
             link.peers_cluster.get_or_init(|| cluster);
+        }
+
+        if let Some(history) = history.filter(|_| self.history.get().is_some()) {
+            self.table.report(LinkEvent::History { node, history: Box::new(history) });
         }
 
         // The peer is alive, so stop looking for evidence of its death. Then start the monitor, which runs the link.

@@ -157,5 +157,12 @@ words! {
         LostResults = "lost-results",
         /// A node that stores the log cannot read or write its copy of the archive. The subject is the node.
         FailingArchive = "failing-archive",
+        /// A node refuses a process that has another history of this cluster, because disks were cloned or restored.
+        OtherHistory = "other-history",
+        /// A majority of the voters lacks writes that another node has seen, because their disks were restored. The
+        /// subject is that node.
+        GoneBack = "gone-back",
+        /// The clock of a node differs from the clocks of most voters. The subject is the node.
+        Clock = "clock",
     }
 }

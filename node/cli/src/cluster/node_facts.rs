@@ -44,6 +44,6 @@ pub fn epoch_age_s(metrics: &Reply) -> Option<i64> {
 const EPOCH_SINCE: &str = "tenure_epoch_since_seconds ";
 
 /// Returns the seconds since 1970 of a header `Date`.
-pub fn seconds(date: &str) -> Option<i64> {
+fn seconds(date: &str) -> Option<i64> {
     DateTimeParser::new().parse_timestamp(date).ok().map(|time| time.as_second())
 }

@@ -59,6 +59,7 @@ impl SelfCheck {
         let (mut slowness, mut network) = (SlownessCheck::new(&self.profile), NetworkCheck::new(self.profile));
         let mut published_at: Option<Instant> = None;
         let mut stops_commands = false;
+        let mut other_histories = Vec::new();
         loop {
             let due = Instant::now() + INTERVAL;
             tokio::time::sleep_until(due.into()).await;
@@ -70,6 +71,11 @@ impl SelfCheck {
             let (mut symptoms, without_gossip) =
                 network.update(&Observation { status: &status, view: &view, links: &links, troubles: &troubles });
             drop(view);
+            if troubles.other_histories != other_histories {
+                other_histories = troubles.other_histories;
+                self.membership
+                    .set_other_histories(other_histories.iter().map(|it| (it.node, it.incarnation)).collect());
+            }
             let (disk, late_ms) = slowness.update(self.store.commit_times(), lateness);
             // A node without the log (`Part::Outside`) delays no write, so its slowness is no symptom. Only a hanging
             // disk is, because commands need the disk.

@@ -90,6 +90,7 @@ impl NetworkCheck {
             link: self.failing_link(seen),
             loss: self.loss(seen.troubles.loss),
             cut_off_from: self.cut_off_from(seen),
+            other_history: seen.troubles.other_histories.first().map(|process| (process.node, process.addr)),
             is_leaderless: seen.status.part == Part::Voter && self.leaderless >= LEADERLESS_CHECKS,
             ..Symptoms::default()
         };
@@ -225,7 +226,7 @@ mod tests {
             Self {
                 check: NetworkCheck::new(Profile::LAN),
                 status: Status { master_fresh: true, ..Status::default() },
-                view: View { version: 1, me: member(4), members, master, is_connected: true, is_duplicate: false },
+                view: View { version: 1, me: member(4), members, master, is_connected: true },
                 links: (1..=3).map(peer).collect(),
                 troubles: Troubles::default(),
             }

@@ -178,11 +178,13 @@ async fn a_copy_finds_its_original_before_it_is_heard() {
     let [(a, _inbox_a), (b, _inbox_b)] = two().await;
     let copy = LinkIdentity { incarnation: Incarnation(9), ..identity(2) };
     let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-    let find = async |known: &[SocketAddr]| find_original(&copy, nowhere, None, None, known.iter().copied()).await;
+    let history = protocol::history::History::default();
+    let find =
+        async |known: &[SocketAddr]| find_original(&copy, &history, nowhere, None, false, known.iter().copied()).await;
     assert_eq!(find(&[a.address()]).await, Some(b.address()), "the others know");
     assert_eq!(find(&[b.address()]).await, Some(b.address()), "it answers itself");
     assert_eq!(
-        find_original(&identity(2), nowhere, None, None, [b.address()]).await,
+        find_original(&identity(2), &history, nowhere, None, false, [b.address()]).await,
         None,
         "no process is its own copy"
     );

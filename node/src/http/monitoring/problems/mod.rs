@@ -92,6 +92,8 @@ async fn run_bounded_checks(
     // alarms that nodes publish through gossip, for slow disks, processes and networks (`symptoms`), and for many
     // unreachable nodes (`fleet`).
     nodes::master(&*state.node, status, report);
+    nodes::gone_back(&*state.node, status, report);
+    nodes::clocks(&*state.node, status, report);
     nodes::master_changes(&state.masters, report);
     nodes::alarms(&*state.node, report);
     symptoms::all(&*state.node, status, report);

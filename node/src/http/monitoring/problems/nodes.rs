@@ -10,6 +10,7 @@
 use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
+use api::parse::duration_text;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::replica::Status;
@@ -17,6 +18,7 @@ use sdk::handler::exec;
 
 use super::report::{ProblemReport, critical_if, warning};
 use crate::cluster::node_access::{NodeAccess, Presence};
+use crate::cluster::waiting;
 use crate::files::LostOutputs;
 use crate::files::store::StoreFault;
 use crate::http::access::admission;
@@ -27,6 +29,26 @@ pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &ProblemRep
     if !status.master_fresh {
         let Diagnostic { message, hint, .. } = node.explain_no_master(status, "there is no master");
         report.add(critical_if(true, warning(ProblemCode::NoMaster, "", message, hint.unwrap_or_default())));
+    }
+}
+
+/// Reports voters whose disks have gone back in time.
+pub(super) fn gone_back(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
+    if let Some(witness) = status.gone_back.map(|witness| node.name_of(witness)) {
+        let Diagnostic { message, hint, .. } = waiting::gone_back(&witness);
+        report.add(critical_if(true, warning(ProblemCode::GoneBack, &witness, message, hint.unwrap_or_default())));
+    }
+}
+
+/// Reports the nodes whose clocks differ from the clocks of most voters.
+pub(super) fn clocks(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
+    for clock in &status.wrong_clocks {
+        let name = node.name_of(clock.node);
+        let by = duration_text(Duration::from_secs((clock.ahead_ms.unsigned_abs() + 500) / 1000));
+        let direction = if clock.ahead_ms > 0 { "ahead of" } else { "behind" };
+        let message = format!("the clock of {} is {by} {direction} the clocks of most voters", name.escape_debug());
+        let hint = "synchronise it, for example with `timedatectl set-ntp true` on its machine";
+        report.add(warning(ProblemCode::Clock, &name, message, hint));
     }
 }
 

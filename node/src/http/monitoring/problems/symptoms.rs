@@ -67,7 +67,15 @@ impl ClusterSymptoms<'_> {
                 cut_off_from.map(|master| cut_off(name, &self.name(master), *symptoms)),
             ]
         };
-        self.symptoms.iter().flat_map(of_node).flatten().chain(self.packet_loss()).collect()
+        self.symptoms.iter().flat_map(of_node).flatten().chain(self.packet_loss()).chain(self.other_history()).collect()
+    }
+
+    /// Returns one problem for all nodes that refuse a process with another history, because they share a cause.
+    fn other_history(&self) -> Option<ClusterProblem> {
+        let (node, (peer, addr)) =
+            self.symptoms.iter().find_map(|(node, found)| Some((*node, found.other_history?)))?;
+        let message = symptoms::other_history(&self.name(node), &self.name(peer), addr);
+        Some(critical_if(true, warning(ProblemCode::OtherHistory, "", message, symptoms::OTHER_HISTORY_HINT)))
     }
 
     fn name(&self, node: NodeId) -> String {
