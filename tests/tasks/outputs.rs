@@ -44,6 +44,8 @@ fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_re
     }
     let library = cluster.library();
     assert!(cluster.wait(read(&library, &task)).unwrap() == expected);
+    let result = cluster.wait(library.task(parse::task(&task).unwrap()).result()).unwrap();
+    assert!(tenure::builtin::exec::Report::parse(&result).unwrap().stdout == expected);
 
     // The unread pipe holds the client in its first piece, which it has from the node that dies.
     let (asked, said) = (format!("{},{}", nodes[holder], other.nodes()[0]), cluster.ledger("said"));

@@ -7,17 +7,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::TaskState;
+use protocol::state::{TaskState, TaskView};
 use protocol::text::hex;
 use protocol::{Attempt, TaskId};
 use sha2::{Digest as _, Sha256};
 
 use super::attached;
+use super::submit::outcome;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::handler::exec::{self, Report};
+use crate::handler::exec::{self, Cut, Report};
 use crate::handler::outputs::{OutputFile, OutputFiles, OutputStream, StoredAnswer, StoredQuestion};
 use crate::migration::cuts;
+use crate::steps::children::commands::Commands;
 
 /// A reader for the stdout or stderr of a finished command. It keeps at most 1 MiB in memory.
 ///
@@ -100,6 +102,21 @@ pub async fn open(client: &Client, task: TaskId, stream: OutputStream) -> Result
         (false, OutputStream::Stderr) => OutputSource::Inline(Bytes::new()),
     };
     Ok(OutputReader { client: client.clone(), task, stream, source, offset: 0, hash: Some(Sha256::new()) })
+}
+
+/// Returns the outcome of a finished task. The result of a command gets its whole stdout, or is an error.
+pub(super) async fn whole_outcome(client: &Client, mut task: TaskView) -> Result<Bytes, Error> {
+    if task.kind != exec::KIND {
+        return outcome(task.state);
+    }
+    Box::pin(Commands::new(client).complete(&mut task)).await?;
+    let (id, result) = (task.id, outcome(task.state)?);
+    if Cut::parse(&result).is_some_and(|cut| cut.stdout_bytes > 0) {
+        return Err(Error::Invalid(format!(
+            "the stdout of {id} is too long for memory; read it with `Client::stdout`"
+        )));
+    }
+    Ok(result)
 }
 
 impl OutputSource {

@@ -26,6 +26,7 @@ use crate::handler::task;
 use crate::handler::task::TaskHandler;
 use crate::tasks::details;
 use crate::tasks::hooks::Hook;
+use crate::tasks::output_reader::whole_outcome;
 use crate::tasks::schedules::unix_time;
 use crate::tasks::signals::{encode_signal, signal_with_start};
 
@@ -542,7 +543,9 @@ impl<T> Handle<T> {
                     Some(kind) => {
                         return Err(Error::Invalid(format!("{} has the kind `{}`, not `{kind}`", task.id, task.kind)));
                     }
-                    None if task.state.is_final() => return outcome(task.state).and_then(self.decode),
+                    None if task.state.is_final() => {
+                        return whole_outcome(&self.client, task).await.and_then(self.decode);
+                    }
                     None => {}
                 },
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,

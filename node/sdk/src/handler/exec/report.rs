@@ -23,8 +23,9 @@ pub struct Report {
     pub exit_code: Option<i32>,
     /// The signal that ended the command, if there was one.
     pub signal: Option<i32>,
-    /// The command's stdout, or only its end if it was too long. [`Client::stdout`](crate::client::Client::stdout)
-    /// reads the complete stdout.
+    /// The command's stdout. It is whole in the result of a task handle or a job, which load up to 256 MiB, but the
+    /// state of a task has only the end of a long one. [`Client::stdout`](crate::client::Client::stdout) reads any
+    /// length.
     pub stdout: Vec<u8>,
     /// The command's stderr. If it was too long, the first line says so and is followed by the end of the output.
     pub stderr: Vec<u8>,

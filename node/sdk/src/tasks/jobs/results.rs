@@ -20,8 +20,9 @@ use crate::error::Error;
 use crate::handler::slot::SHORT_WAIT;
 use crate::handler::task::TaskHandler;
 use crate::job_refusal::JobRefusal;
+use crate::tasks::output_reader::whole_outcome;
 use crate::tasks::search::PAGE;
-use crate::tasks::submit::{Decode, PAUSE, SLICE, from_json, outcome};
+use crate::tasks::submit::{Decode, PAUSE, SLICE, from_json};
 
 /// The result of one finished task of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,13 +71,17 @@ impl Job {
     }
 
     fn decoded<T: 'static>(&self, decode: Decode<T>) -> BoxStream<'static, Result<JobResult<T>, Error>> {
-        let result = move |member: MemberView| {
-            let MemberView { number, task, warning, .. } = member;
-            JobResult { number, task: task.id, output: outcome(task.state).and_then(decode), warning }
+        let client = self.calls.client.clone();
+        let result = move |MemberView { number, task, warning, .. }: MemberView| {
+            let client = client.clone();
+            async move {
+                let (task, output) = (task.id, whole_outcome(&client, task).await);
+                Ok(JobResult { number, task, output: output.and_then(decode), warning })
+            }
         };
         let reader = ResultReader { calls: self.calls.clone(), next: Some(1), is_closed: false };
         let pages = stream::try_unfold(reader, ResultReader::read);
-        pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>))).try_flatten().map_ok(result).boxed()
+        pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>))).try_flatten().and_then(result).boxed()
     }
 }
 
