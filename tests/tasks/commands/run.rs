@@ -81,20 +81,20 @@ fn a_failed_task_has_its_cause_in_a_field() {
 }
 
 #[test]
-fn a_run_says_that_its_node_lacks_the_current_directory() {
+fn a_command_does_not_start_on_a_node_that_lacks_the_current_directory() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let directory = cluster.processes.folder().join("only-here");
     fs::create_dir(&directory).unwrap();
     // The task waits until the directory is gone.
     assert!(ask(&cluster, &["kind", "pause", "exec"]).status.success());
-    let mut command = run(&cluster, &[], "ls -A");
+    let mut command = run(&cluster, &[], "echo started");
     let child = command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     cluster.until("the task waits", || !out(&ask(&cluster, &["task", "ls", "-o", "name"])).is_empty());
     fs::remove_dir(&directory).unwrap();
     assert!(ask(&cluster, &["kind", "resume", "exec"]).status.success());
     let ran = child.wait_with_output().unwrap();
-    assert!(ran.status.success() && ran.stdout.is_empty(), "{ran:?}");
-    assert!(["only-here` does not exist", "empty directory"].iter().all(|part| err(&ran).contains(part)), "{ran:?}");
+    assert!(ran.status.code() == Some(1) && ran.stdout.is_empty(), "{ran:?}");
+    assert!(["only-here` cannot be used", "--folder", "--send"].iter().all(|part| err(&ran).contains(part)), "{ran:?}");
 }
 
 #[test]
@@ -220,5 +220,14 @@ fn a_stdout_with_parts_of_two_attempts_is_no_success() {
     let worker = cluster.worker_of(&text(&cluster, "out"));
     cluster.processes.kill(worker);
     assert_eq!(running.code(), Some(1));
-    assert!(text(&cluster, "err").contains("that was interrupted"), "{}", text(&cluster, "err"));
+    assert!(text(&cluster, "err").contains("produced different output"), "{}", text(&cluster, "err"));
+}
+
+#[test]
+fn a_file_gets_only_the_last_attempt_of_a_run_with_retries() {
+    let cluster = TestCluster::of_any_size();
+    let script = "[ -n \"$TENURE_PREVIOUS\" ] && exec echo whole; echo half; echo fails >&2; \
+                  until [ -s err ]; do sleep 0.01; done; exit 1";
+    let mut running = start(&cluster, run(&cluster, &["-q", "--retries=1", "--backoff=1ms"], script));
+    assert_eq!((running.code(), text(&cluster, "out").as_str()), (Some(0), "whole\n"));
 }

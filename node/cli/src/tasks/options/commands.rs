@@ -4,9 +4,6 @@
 //!
 //! The payload is built in two stages: `base_payload` needs only the command line, and `complete` adds what depends on
 //! the task. A `Word` is an `OsString` that can be written as JSON.
-//!
-//! A payload names its working directory in one of two ways. A `folder` is required, so the command runs only on a node
-//! that has it. A `preferred_folder` is used if the node has it.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -27,8 +24,7 @@ use crate::tasks::sending::FileOptions;
 /// The working directory and the environment variables of a command.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct CommandOptions {
-    /// Run the command in this directory, on a node that has it [default: the current directory; on a node that lacks
-    /// it, a program from PATH runs in an empty directory]
+    /// Run the command in this directory, on a node that has it [default: the current directory]
     #[arg(long, value_name = "FOLDER")]
     #[arg(visible_alias = "workdir", help_heading = headings::ENVIRONMENT)]
     folder: Option<PathBuf>,
@@ -46,25 +42,15 @@ pub(crate) struct CommandOptions {
 }
 
 impl CommandOptions {
-    /// Returns the payload of a command with these options. The directory is required on the node only if the user has
-    /// named it, or if the program is a relative path in it. Otherwise it is only preferred.
+    /// Returns the payload of a command with these options.
     pub(crate) fn base_payload(&self, command: Vec<OsString>) -> Result<ExecPayload, Diagnostic> {
-        let program = command.first().map(Path::new);
-        // `./backup.sh` and `bin/backup` depend on the working directory. `tar` and `/bin/tar` do not.
-        let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
-        let payload =
-            ExecPayload { command: command.into_iter().map(Word).collect(), env: self.env(), ..ExecPayload::default() };
-        Ok(if self.folder.is_some() || is_in_directory {
-            ExecPayload { folder: Some(self.folder()?), ..payload }
-        } else {
-            ExecPayload { preferred_folder: Some(self.folder()?), ..payload }
-        })
+        let command = command.into_iter().map(Word).collect();
+        Ok(ExecPayload { command, folder: Some(self.folder()?), env: self.env(), ..ExecPayload::default() })
     }
 
     /// Adds the exported variables, which depend on the task, and the directory without symbolic links.
     pub(crate) fn complete(&self, payload: ExecPayload, task: &NewTask) -> ExecPayload {
-        let folder = payload.folder.as_ref().or(payload.preferred_folder.as_ref());
-        let real_folder = folder.and_then(real_folder);
+        let real_folder = payload.folder.as_ref().and_then(real_folder);
         let mut env = self.env_with_exported(&task.resources);
         env.extend(payload.env);
         ExecPayload { env, real_folder, ..payload }
@@ -140,13 +126,6 @@ mod tests {
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
-
-    #[test]
-    fn only_a_program_in_the_folder_needs_it_on_every_node() {
-        let needs_folder =
-            |program: &str| CommandOptions::default().base_payload(vec![program.into()]).unwrap().folder.is_some();
-        assert_eq!(["./backup.sh", "bin/backup", "tar", "/bin/tar"].map(needs_folder), [true, true, false, false]);
-    }
 
     #[test]
     fn a_variable_has_any_bytes_or_the_value_of_this_process() {

@@ -28,11 +28,6 @@ pub(super) struct RuleFiles {
 impl RuleFiles {
     /// Adds the files to a command.
     pub(super) fn add_to(&self, payload: &mut ExecPayload) {
-        if self.targets().next().is_none() && self.needs_path.is_empty() {
-            return;
-        }
-        // The files are in the working directory, so the command must run there, and not merely prefer it.
-        payload.folder = payload.folder.take().or(payload.preferred_folder.take());
         payload.targets = self.targets().cloned().map(Word).collect();
         payload.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
     }

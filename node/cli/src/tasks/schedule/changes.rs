@@ -96,7 +96,10 @@ pub(super) fn resets(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
     // The defaults are the flags of a schedule in which nothing is set, not even the type or input of its task.
     let options = Some(TaskOptions::from(&TaskDefinition::from(TaskSpec::new("", ""))));
     let defaults = flags(&Schedule { options, overlap: Overlap::Skip, missed: Missed::Once, ..Schedule::default() });
-    changed_flags(old, new).filter(|change| defaults.contains(&(change.flag, change.to.clone()))).collect()
+    // The default of `--folder` is the directory of the caller, so any change of it may be unintended.
+    let is_reset =
+        |change: &FlagChange| change.flag == "--folder" || defaults.contains(&(change.flag, change.to.clone()));
+    changed_flags(old, new).filter(is_reset).collect()
 }
 
 fn changed_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = FlagChange> {

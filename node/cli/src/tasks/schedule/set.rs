@@ -138,8 +138,6 @@ impl Args {
         // A schedule of another task type needs a complete new payload. One that already runs a command gets only the
         // parts that change.
         if has_command && old.kind != exec::KIND {
-            // Every release that supports `schedule set` also knows the payload's field `preferred_folder`, so there is
-            // no need to ask for the cluster's version.
             let base = command_options.base_payload(self.command.clone())?;
             let task = command_task(&files.add_to(exec::ExecPayload { env, ..base }), &Default::default());
             (set.kind, set.payload) = (Some(task.kind), task.payload);

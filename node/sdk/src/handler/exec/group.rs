@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, future};
 use platform::Linger;
 use protocol::worker::LAST_WORDS;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,6 @@ pub(super) struct ProcessGroup {
     ///   resources has one.
     pub(super) leader: GroupLeader,
     pub(super) background: Background,
-    /// The working directory. If it is temporary, it exists as long as the group.
     pub(super) place: WorkingDirectory,
     /// True if the log keeps stdout and stderr apart. See [`ExecPayload::split_log`](super::ExecPayload::split_log).
     pub(super) is_split: bool,
@@ -108,11 +107,8 @@ impl ProcessGroup {
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(OutputStream::Stdout), log_of(OutputStream::Stderr));
-        // If the command's directory is missing and was replaced, the log has a note about that. A client that reads
-        // only stdout and stderr must see the note, too, so it is put in front of stderr.
-        let note = self.place.note.as_deref().filter(|_| self.is_split).unwrap_or_default();
         let stdout = written.stdout.read(&mut outputs.stdout, &stdout_log, &self.leader);
-        let stderr = written.stderr.read(note.as_bytes().chain(&mut outputs.stderr), &stderr_log, &self.leader);
+        let stderr = written.stderr.read(&mut outputs.stderr, &stderr_log, &self.leader);
         let read = future::try_join(
             stdout.inspect(|_| open.send_modify(|open| open.stdout_open = false)),
             stderr.inspect(|_| open.send_modify(|open| open.stderr_open = false)),
@@ -146,16 +142,6 @@ impl ProcessGroup {
 
         // Build the result. `status` is the child's exit code and the signal that has ended it.
         let status = self.leader.status()?;
-        // If a temporary directory has replaced a missing one, the files that the command has left there are lost.
-        if let Some(loss) = self.place.lost_files_warning().await {
-            log.write(loss.as_bytes()).await;
-            // The warning goes to stderr only if the exit code is 0. The last line of a failed command's stderr is the
-            // error message of its task, and the warning must not replace it.
-            let exit_code = status.0;
-            if exit_code == Some(0) {
-                written.stderr.add_line(&loss);
-            }
-        }
         let has_lost_end = !end.cut.is_empty() && self.background != Background::Kept;
         let loss = has_lost_end.then(|| {
             format!("the output is cut: {}; `wait` for background processes, or redirect their output", end.cut)
@@ -169,7 +155,8 @@ impl ProcessGroup {
         if keeps_background {
             tokio::spawn(self.await_background(outputs));
         } else {
-            self.clean_up().await;
+            // Reap the child, so that it does not remain as a zombie.
+            self.leader.collect();
         }
         Ok(end)
     }
@@ -347,13 +334,7 @@ impl ProcessGroup {
             () = discard_output => {}
             () = all_gone => {}
         }
-        self.clean_up().await;
-    }
-
-    async fn clean_up(self) {
-        // Reap the child, so that it does not remain as a zombie.
         self.leader.collect();
-        self.place.remove().await;
     }
 }
 

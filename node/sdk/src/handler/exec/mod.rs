@@ -19,7 +19,8 @@
 //! * On Linux, a command is also killed when the node's process is killed. If the node is the `tenure` binary, all
 //!   processes in the command's session are killed too, and so are all of the command's descendants if the task
 //!   requests resources (see `janitor`).
-//! * An output whose beginning or end may be missing has a [`Cut`], which says so.
+//! * An output whose beginning or end may be missing has a [`Cut`], which says so. If the end may be missing, the
+//!   attempt fails, unless `keep_background` has asked for processes that outlive the output.
 //! * The output of the task contains what the command printed, even if the command failed or was stopped. The combined
 //!   size of stdout and stderr is limited. A stream that is too long loses its beginning, and its first line says so.
 //! * A node stores the complete stdout in a file (`outputs`) if it is too long for the result. If the node cannot store
@@ -106,8 +107,8 @@ pub struct Exec {
     /// The standard input of the program, encoded as base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin_base64: Option<String>,
-    /// The working directory of the program. The default is the node's working directory, unless that is the node's
-    /// data directory.
+    /// The working directory of the program. A node that lacks it leaves the command to other nodes. The default is the
+    /// node's working directory.
     #[serde(default, with = "word::path", skip_serializing_if = "Option::is_none")]
     pub folder: Option<PathBuf>,
     /// Additional environment variables.

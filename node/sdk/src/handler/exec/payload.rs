@@ -27,8 +27,9 @@ pub struct ExecPayload {
     /// The input of the program, as base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_base64: Option<String>,
-    /// The directory in which the program runs. A node that lacks it declines the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The directory in which the program runs. A node that lacks it declines the attempt. Stored inputs and the
+    /// clients of release 0.11.0 may call it `preferred_folder`.
+    #[serde(alias = "preferred_folder", skip_serializing_if = "Option::is_none")]
     pub folder: Option<Word>,
     /// Additional environment variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -36,11 +37,7 @@ pub struct ExecPayload {
     /// Time limit in milliseconds, or zero.
     #[serde(default)]
     pub timeout_ms: u64,
-    /// The directory in which the program runs if the node has it. Unlike `folder`, it may be missing.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub preferred_folder: Option<Word>,
-    /// The value of `HOME` on the nodes that have this directory. The program runs there, unless another directory is
-    /// named.
+    /// The value of `HOME`. The program runs there unless `folder` is given. A node that lacks it declines the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<Word>,
     /// True if the processes that the program leaves behind continue, as under cron.
@@ -55,7 +52,7 @@ pub struct ExecPayload {
     /// True if the node also keeps a log of each stream, for a client that prints them live.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub split_log: bool,
-    /// The path of `folder` or `preferred_folder` with its symbolic links resolved, for nodes that lack the links.
+    /// The path of `folder` with its symbolic links resolved, for nodes that lack the links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub real_folder: Option<Word>,
     /// Paths without which a node declines the attempt.
@@ -131,7 +128,7 @@ impl ExecPayload {
     /// Returns this command without the directory of its submitter.
     #[must_use]
     pub fn without_directory(self) -> Self {
-        Self { folder: None, preferred_folder: None, real_folder: None, ..self }
+        Self { folder: None, real_folder: None, ..self }
     }
 
     pub(super) fn stdin(&self) -> Result<Vec<u8>, TaskError> {

@@ -62,14 +62,6 @@ impl Tail {
         }
     }
 
-    /// Appends a line from the node to a stream that has been read.
-    pub(super) fn add_line(&mut self, line: &str) {
-        if self.bytes.last().is_some_and(|last| *last != b'\n') {
-            self.bytes.push(b'\n');
-        }
-        self.bytes.extend_from_slice(line.as_bytes());
-    }
-
     /// Moves the bytes that do not fit into a result to the spool, or discards them. Cancellation safe.
     async fn shorten(&mut self) {
         if let Some(spool) = &mut self.spool {

@@ -74,9 +74,8 @@ function command(raw) {
     .map(([name, value]) => `${quoted(name)}=${quoted(String(value))}`);
   const pipe = typeof stdin === "string" ? [`printf %s ${quoted(stdin)} |`]
     : typeof bytes === "string" ? [`echo ${quoted(bytes)} | base64 -d |`] : [];
-  const note = typeof folder === "string" ? `In the directory \`${folder}\`.`
-    : typeof (preferred ?? home) === "string" ? `In the directory \`${preferred ?? home}\`, if the node has it.`
-    : undefined;
+  const directory = folder ?? preferred ?? home;
+  const note = typeof directory === "string" ? `In the directory \`${directory}\`.` : undefined;
   return { text: [...pipe, ...variables, ...words.map(quoted)].join(" "), note, raw };
 }
 

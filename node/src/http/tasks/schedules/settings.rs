@@ -124,7 +124,7 @@ impl Edit {
         options.apply_to(task);
     }
 
-    /// Changes the command and the hook, which share their environment variables.
+    /// Changes the command and the hook, which share their environment variables and a new directory.
     fn set_commands(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         if let Some(CommandChanges { command, folder, env, send, send_names, returned }) = &self.exec {
             edit_command(&mut schedule.task, |input| {
@@ -132,10 +132,9 @@ impl Edit {
                     input.command.clone_from(command);
                 }
                 // A command runs either in a given directory, or in a private *workspace* with sent and returned files.
-                // So a new directory removes these files. It also replaces the old directory's two variants: the one
-                // that a node may lack (`preferred_folder`), and the one with its links resolved (`real_folder`).
+                // So a new directory removes these files. `real_folder` is the old directory with its links resolved.
                 if folder.is_some() {
-                    (input.folder, input.preferred_folder, input.real_folder) = (folder.clone(), None, None);
+                    (input.folder, input.real_folder) = (folder.clone(), None);
                     (input.send, input.send_names, input.returned) = (Vec::new(), Vec::new(), Vec::new());
                 }
                 if let Some(send) = send {
@@ -168,6 +167,12 @@ impl Edit {
             });
             schedule.on_failure = Some(Box::new(hook));
         }
+        if let (Some(CommandChanges { folder: Some(folder), .. }), Some(hook)) = (&self.exec, &mut schedule.on_failure)
+        {
+            edit_command(&mut hook.task, |own| {
+                (own.folder, own.real_folder, own.returned) = (Some(folder.clone()), None, Vec::new());
+            });
+        }
         Ok(())
     }
 }
@@ -183,7 +188,7 @@ fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result
         ScheduleSetting::Missed => schedule.missed = missed(None)?,
         ScheduleSetting::Payload => task.spec.payload.clear(),
         ScheduleSetting::Folder => edit_command(task, |input| {
-            (input.folder, input.preferred_folder, input.real_folder) = (None, None, None);
+            (input.folder, input.real_folder) = (None, None);
         }),
         ScheduleSetting::Env => edit_variables(schedule, BTreeMap::clear),
         ScheduleSetting::Send => edit_command(task, |input| (input.send, input.send_names) = (Vec::new(), Vec::new())),
