@@ -26,7 +26,7 @@ def check(browser: Browser, cluster: Cluster, node: str) -> None:
         post(node, f"/v1/tasks/{busy}/cancel")
         failed_function(browser, ended(node, plain))
         browser.go(f"tasks/{ended(node, named)}")
-        browser.expect('thumbnail("b.jpg", 64, crop=True)')
+        browser.expect('thumbnail(crop=True, path="b.jpg", width=64)')
     failed_script(browser, cluster, node)
     wait_and_warning(browser, node)
     other_inputs(browser, node)
@@ -38,7 +38,7 @@ def check(browser: Browser, cluster: Cluster, node: str) -> None:
 def failed_function(browser: Browser, task: str) -> None:
     browser.go(f"tasks/{task}")
     browser.expect("Traceback (most recent call last)", "in thumbnail", within="main section")
-    browser.expect(f'thumbnail("ü.jpg", {LARGE})', "reading ü.jpg")
+    browser.expect(f'thumbnail(path="ü.jpg", width={LARGE})', "reading ü.jpg")
     assert browser.text("main section").count("ü.jpg is damaged") == 1, browser.text()
     bars = browser.run("[...document.querySelectorAll('.attempts .fail')].map((bar) => bar.getBBox().x)")
     assert len(bars) == 2 and bars[0] < bars[1], bars

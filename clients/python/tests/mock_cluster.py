@@ -114,7 +114,7 @@ class MockCluster:
             if task["once_key"] == new["once_key"]:
                 return {"id": task["id"], "kind": task["kind"], "fresh": False}
         id = f"t{len(self.tasks) + 1}"
-        new["payload"] = json.loads(new["payload_text"])
+        new["payload"] = json.loads(new["payload_text"] or "null")
         self.tasks[id] = {**new, "id": id, "state": "pending", "attempts": 0, "worker": None, "results": 0}
         self.changed.notify_all()
         return {"id": id, "fresh": True}

@@ -365,7 +365,7 @@ class Workers(Cluster):
         self.assertEqual(client.submit(pay, "c7").result(20), "1 ValueError: it died")
         task = cluster.tasks["t1"]
         undone = [(undo["task"]["kind"], undo["task"]["payload_text"].strip()) for undo in task["undo"]]
-        assert undone == [("math.add", "[1, 2]"), ("refund", '"c7"')]
+        assert undone == [("math.add", '{"$tenure": "call", "kwargs": {"left": 1, "right": 2}}'), ("refund", '"c7"')]
         assert "".join(log["output"] for log in task["log"]).startswith("pays\nfür 7\nTraceback")
         assert task["log"][-1]["offset"] == sum(len(log["output"].encode()) for log in task["log"][:-1])
 

@@ -77,7 +77,7 @@ class Schedules(Cluster):
         )
         assert cluster.schedules["nightly"]["task"] == {
             "kind": "math.add",
-            "payload_text": " [1, 2]    ",
+            "payload_text": '{"$tenure": "call", "kwargs": {"left": 1, "right": 2}}',
             "queue": True,
             "retries": 1,
         }

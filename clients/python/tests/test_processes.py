@@ -95,7 +95,7 @@ class Children(RealCluster):
         task = self.client.submit("count", 9)
         self.until(lambda: task.status().get("progress") == {"fraction": 1.0, "text": "all"})
         self.open_gate()
-        assert task.result(60) == [{9}, "its process has exited with code 3"]
+        assert task.result(60) == ({9}, "its process has exited with code 3")
 
     def test_output_and_traceback_reach_the_logs_the_terminal_and_the_caller(self) -> None:
         self.worker()

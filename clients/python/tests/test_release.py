@@ -7,7 +7,7 @@ import subprocess
 
 from real_cluster import TESTS, RealCluster
 
-from tenure._forms.values import find_class, name_of
+from tenure._forms.names import find_class, name_of
 
 JOBS = """
 import tenure
@@ -32,7 +32,7 @@ if __name__ == "__main__":
             assert ex.submit(one, value).result() == value
             assert ex.submit(two, value).result() == [value, None]
             assert ex.submit(two, right=value, left=1).result() == [1, value]
-            assert ex.submit("math.two", value, 2).result() == [value, 2]
+            assert ex.submit("math.two", left=value, right=2).result() == [value, 2]
 """
 
 
@@ -136,12 +136,12 @@ class Release(RealCluster):
 
     def test_an_old_job_is_resumed_and_its_new_tasks_have_no_defaults(self) -> None:
         self.check("client.job('begun').add(calls())", env=self.old)
-        self.python("-m", "tenure", "worker", "defaults")
         for _ in range(2):
             self.check("client.job('begun').add([*calls(), connect.with_args('new')], close=True)")
+        self.python("-m", "tenure", "worker", "defaults")
         self.check("assert [*client.job('begun').results(60)] == [*RESULTS, ['new', 1]]")
         first, *_, last = self.stored_inputs("begun")
-        assert "hunter2" in first and last == '"new"'
+        assert "hunter2" in first and last == '{"$tenure": "call", "kwargs": {"host": "new"}}'
 
     def test_an_old_job_refuses_other_arguments(self) -> None:
         self.check("client.job('begun').add(connect, [1])", env=self.old)

@@ -10,7 +10,8 @@ import random
 import sys
 import unittest
 import warnings
-from dataclasses import InitVar, dataclass, field
+from collections import Counter, OrderedDict, defaultdict
+from dataclasses import InitVar, dataclass, field, make_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
@@ -25,12 +26,15 @@ from mock_cluster import MockCluster
 import tenure.testing
 from tenure._forms.arguments import Parameters
 from tenure._forms.decoding import from_json
-from tenure._forms.header import header_in, headers_for
 from tenure._forms.values import dumps
 
 
 class Color(enum.IntEnum):
     RED = 1
+
+
+class Access(enum.IntFlag):
+    READ, WRITE, ALL = 1, 2, 3
 
 
 @dataclass(frozen=True)
@@ -79,14 +83,32 @@ def drawn(dice: random.Random, depth: int) -> Any:
 
 
 class Values(unittest.TestCase):
-    def test_any_value_in_a_dataclass_arrives_as_it_was_sent(self) -> None:
+    def test_any_value_arrives_as_it_was_sent(self) -> None:
         for seed in range(500):
-            value = Box(drawn(random.Random(seed), 4))
+            value = drawn(random.Random(seed), 4)
             assert repr(loads(dumps(value))) == repr(value), seed
 
     def test_plain_json_stays_plain(self) -> None:
-        value = {"a": [1, 2.5, None, (True, "x")], 7: Color.RED}
+        value = {"a": [1, 2.5, None, [True, "x"]], "7": {}}
         assert dumps(value) == json.dumps(value)
+
+    def test_the_dictionaries_of_the_standard_library_keep_their_classes(self) -> None:
+        moved = OrderedDict(a=1, b=2)
+        moved.move_to_end("a")
+        for value in (Counter([1, 1, "a"]), moved, defaultdict(list, {(1, 2): [3]}), defaultdict(None)):
+            assert repr(loads(dumps(value))) == repr(value)
+        self.assertRaisesRegex(TypeError, "factory", dumps, defaultdict(lambda: 5))
+
+    def test_a_subclass_that_its_base_cannot_hold_is_refused(self) -> None:
+        from django.utils.datastructures import MultiValueDict
+
+        self.assertRaisesRegex(TypeError, "MultiValueDict` would arrive as", dumps, MultiValueDict({"a": [1, 2]}))
+        self.assertRaisesRegex(TypeError, "derives from", dumps, make_dataclass("Row", [], bases=(dict,))())
+
+    def test_a_flag_travels_as_the_names_of_its_bits(self) -> None:
+        for value in (Access(0), Access.READ, Access.ALL, Access(9)):
+            assert repr(loads(dumps(value))) == repr(value)
+        assert json.loads(dumps(Access.ALL))["value"][1] == ["READ", "WRITE"]
 
     def test_the_scalars_of_numpy_travel_as_plain_values(self) -> None:
         import numpy
@@ -99,7 +121,7 @@ class Values(unittest.TestCase):
     def test_a_registered_type_of_numpy_keeps_its_form(self) -> None:
         import numpy
 
-        with mock.patch.dict("tenure._forms.values._BY_CLASS"):
+        with mock.patch.dict("tenure._forms.codecs._BY_CLASS"):
             tenure.register_type(numpy.integer, int, numpy.int8)
             ((key, value),) = loads(dumps({numpy.int8(1): numpy.int8(2)})).items()
         assert type(key) is type(value) is numpy.int8
@@ -129,7 +151,7 @@ class Values(unittest.TestCase):
     def test_a_text_takes_its_bytes_in_utf_8(self) -> None:
         assert dumps("я😀\ud800") == '"я😀\\ud800"'
         for args, kwargs in ((["я"], {}), (["я", 1], {}), ([], {"text": "я"})):
-            assert "я" in Parameters(lambda *args, **kwargs: 0).write(args, kwargs).text
+            assert "я" in Parameters(lambda *args, **kwargs: 0).write(args, kwargs)
 
     def test_a_dictionary_with_our_key_is_only_a_dictionary(self) -> None:
         value = {"$tenure": "uuid", "value": "x"}
@@ -160,7 +182,7 @@ class Values(unittest.TestCase):
 
     def test_a_text_imports_no_module_and_makes_no_other_object(self) -> None:
         for name in ("this:Zen", "subprocess:Popen", "os:system"):
-            for form in ("dataclass", "enum", "tenure:model"):
+            for form in ("dataclass", "enum", "tenure:member", "tenure:model", "tenure:named-tuple"):
                 with self.assertRaisesRegex(ValueError, "has not imported|another kind of class"):
                     loads(json.dumps({"$tenure": form, "value": [name, {}]}))
         assert "this" not in sys.modules
@@ -186,38 +208,49 @@ class Values(unittest.TestCase):
 
 class Arguments(unittest.TestCase):
     def arrives(self, at_caller: Any, at_worker: Any, *args: Any, **kwargs: Any) -> Any:
-        text, headers = Parameters(at_caller).write(args, kwargs).sent("a(b)")
-        args, kwargs = Parameters(at_worker).decode(text.encode(), header_in(headers, "a(b)"))
+        args, kwargs = Parameters(at_worker).decode(Parameters(at_caller).write(args, kwargs).encode())
         return at_worker(*args, **kwargs)
 
-    def test_after_any_change_of_the_signature_a_named_call_acts_as_in_python(self) -> None:
+    def test_after_any_change_of_the_signature_each_value_reaches_its_parameter_or_the_call_is_refused(self) -> None:
         def function(dice: random.Random) -> Any:
-            parameters = [f"{name}={dice.choice(['0', '...'])}" for name in dice.sample("abcd", dice.randrange(5))]
-            parameters.insert(dice.randrange(5), dice.choice(["*rest", ""]))
-            return eval(f"lambda {', '.join(filter(None, parameters))}: locals()")
+            parameters = [f"{name}=..." for name in dice.sample("abcd", dice.randrange(5))]
+            mark = dice.choice(["*rest", "/", "", ""]) if parameters else ""
+            parameters.insert(dice.randrange(1, 5), mark)
+            plain = eval(f"lambda {', '.join(filter(None, parameters))}: locals()")
+            decorated = functools.wraps(plain)(lambda *args, **kwargs: plain(*list(args), **kwargs))
+            return dice.choice([plain, plain, decorated])
 
-        for seed in range(3000):
+        def given(arguments: dict[str, Any]) -> dict[str, Any]:
+            return {name: value for name, value in arguments.items() if value not in (..., ())}
+
+        outcomes: Counter[bool] = Counter()
+        for seed in range(4000):
             dice = random.Random(seed)
-            old, new, args = function(dice), function(dice), range(7, dice.randrange(7, 10))
-            kwargs = {name: dice.choice([name, [1, 2], None]) for name in dice.sample("abcd", dice.randrange(1, 3))}
+            old, new, args = function(dice), function(dice), range(7, dice.randrange(7, 11))
+            kwargs = {name: dice.choice([name, [1, 2], None]) for name in dice.sample("abcd", dice.randrange(2))}
             try:
-                old(*args, **kwargs)
-                expected = new(*args, **kwargs)
+                meant = given(old(*args, **kwargs))
             except TypeError:
-                self.assertRaises((TypeError, ValueError), self.arrives, old, new, *args, **kwargs)
+                continue
+            try:
+                assert given(self.arrives(old, new, *args, **kwargs)) == meant, seed
+            except (ValueError, TypeError) as error:
+                # Only a decorator's wrapper, which takes any arguments, lets a wrong call through to its function.
+                assert isinstance(error, ValueError) or hasattr(new, "__wrapped__"), seed
+                outcomes[False] += 1
             else:
-                assert self.arrives(old, new, *args, **kwargs) == expected, seed
+                outcomes[True] += 1
+        assert min(outcomes[True], outcomes[False]) > 300, outcomes
 
-    def test_the_names_reach_a_worker_but_not_its_function(self) -> None:
-        old = tenure.task(name="purge")(lambda account, dry_run=False: 0)
-        new = tenure.task(name="purge")(lambda account, all=0, dry_run=0: [all, dry_run, tenure.current().headers])
-        with tenure.testing.cluster() as client:
-            task = client.submit(old, 7, dry_run=1, headers={"a": "b"})
-            client.job("old").add([old.with_args(7, 1)])  # Release 0.8.0 sends the same for a named argument.
-            client.job("old").add([old.with_args(7, dry_run=1)])
-            with tenure.testing._running(tenure.Worker([new])):
-                assert task.result(60) == [0, 1, {"a": "b"}]
-        assert not header_in(headers_for("parent", {0: "a"}), "child")
+    def test_an_argument_follows_its_parameter(self) -> None:
+        assert self.arrives(lambda doc, user: 0, lambda user, doc: (doc, user), 42, 7) == (42, 7)
+        assert self.arrives(lambda doc, width=1: 0, lambda doc, page=1, width=1: (page, width), 7, 640) == (1, 640)
+
+    def test_equal_calls_have_equal_inputs(self) -> None:
+        write, swapped = Parameters(lambda b, a=0: 0).write, Parameters(lambda a, b: 0).write
+        inputs = {write([1, 2], {}), write([1], {"a": 2}), write([], {"b": 1, "a": 2}), swapped([2, 1], {})}
+        assert inputs == {'{"$tenure": "call", "kwargs": {"a": 2, "b": 1}}'}
+        assert write([{0, 8}], {}) == write([{8, 0}], {})
 
     def test_every_call_that_fits_arrives_as_it_was_made(self) -> None:
         nothing = object()
@@ -258,17 +291,6 @@ class Arguments(unittest.TestCase):
         assert self.arrives(supplied, supplied, item=1, tax=2) == ("session", 1, 2)
         bound = functools.update_wrapper(functools.partial(price, "session"), price)
         assert self.arrives(bound, bound, 1) == ("session", 1, 0)
-
-    def test_an_input_without_our_ending_is_spread_only_if_that_is_certain(self) -> None:
-        def read(function: Any, text: str) -> Any:
-            return Parameters(function).decode(text.encode())[0]
-
-        assert read(lambda a, b=1: 0, "[1, 2]") == [1, 2], "as in release 0.3.0"
-        assert read(lambda a, b, c=1: 0, "[1, 2]") == [1, 2]
-        assert read(lambda a, *, b=1: 0, "[1, 2]") == [[1, 2]]
-        assert read(lambda a, b=1: 0, "[1, 2, 3]") == [[1, 2, 3]]
-        with self.assertRaisesRegex(ValueError, "could mean 1 or 2 arguments"):
-            read(lambda a, b=1, c=2: 0, "[1, 2]")
 
 
 class Names(unittest.TestCase):

@@ -5,7 +5,7 @@ from ._attempt.steps import Steps as _Steps
 from ._calls.retries import FOREVER, Retry
 from ._calls.status import Progress, TaskState, TaskStatus
 from ._defaults import default_client, set_default_client, using_client
-from ._forms.values import register_type
+from ._forms.codecs import register_type
 from ._http import Transport as _Transport
 from ._processes.hooks import on_process_stop
 from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted

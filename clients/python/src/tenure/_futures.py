@@ -22,7 +22,7 @@ from ._forms.resources import Resources
 from ._sender import CLOSED, Sender, TaskFuture
 from ._submission.describe import describe, sent_fields
 from ._submission.functions import function_of
-from .tasks import Call, Shorthand
+from .tasks import Call
 
 T = TypeVar("T")
 
@@ -59,7 +59,7 @@ class Futures:
         ``open_max`` limits the submitted tasks whose results have not been taken. ``None`` submits all immediately.
         """
         end = None if timeout is None else time.monotonic() + timeout
-        calls: Iterator[Call[Any]] = (Shorthand.of(fn, args) for args in rows)
+        calls: Iterator[Call[Any]] = (Call(fn, args) for args in rows)
         futures = deque(self.add(call) for call in islice(calls, open_max))
         return self._results(calls, futures, end)
 

@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._calls.options import given
 from ._calls.status import TaskStatus
-from ._forms.marks import INPUT_MAX
 from ._submission.describe import describe
 from ._submission.functions import function_of
 from ._submission.hooks import tell_submitted
@@ -135,3 +134,7 @@ class FinishedTask(Task[T]):
 
 #: The id of every task without a cluster. No task of a cluster has it.
 ID = "t0"
+
+
+#: The maximum size of an input, in bytes.
+INPUT_MAX = 1024 * 1024

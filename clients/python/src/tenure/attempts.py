@@ -36,10 +36,8 @@ from ._calls.options import TaskOptions
 from ._calls.retries import verdict
 from ._fork import PerProcess
 from ._forms.decoding import from_json
-from ._forms.expected import check_checkpoint
 from ._forms.fields import check_options
-from ._forms.header import own_headers
-from ._forms.results import shape_of
+from ._forms.released.inputs import own_headers
 from .errors import Fatal as Fatal
 from .errors import Mistake as Mistake
 from .errors import Stopped as Stopped
@@ -154,12 +152,12 @@ class Attempt(StepMethods):
 
     @property
     def args(self) -> tuple[Any, ...]:
-        """The function's positional arguments. Empty if the input does not match the function's signature."""
+        """The arguments that the function can take by position, however they were passed. Empty if they do not fit."""
         return tuple(self._state.shown_call()[0])
 
     @property
     def kwargs(self) -> Mapping[str, Any]:
-        """The function's keyword arguments. Empty if the input does not match the function's signature."""
+        """The function's other arguments, by name. Empty if they do not fit."""
         return dict(self._state.shown_call()[1])
 
     @property
@@ -223,7 +221,7 @@ class Attempt(StepMethods):
         if self._checkpoint is None:
             return default
         try:
-            state: T = from_json(json.loads(self._checkpoint), self._checkpoint, shape_of(type(default)))
+            state: T = from_json(json.loads(self._checkpoint), self._checkpoint)
         except ValueError as error:
             raise _UnreadableCheckpoint(f"the checkpoint cannot be read: {error}") from error
         return state
@@ -235,7 +233,6 @@ class Attempt(StepMethods):
         may already have started.
         """
         self._require_task("this checkpoint is lost", is_harmful=False)
-        check_checkpoint(self.kind, state)
         try:
             self._state.host.save(state)
         except TenureError:

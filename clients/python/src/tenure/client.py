@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
 from ._base.tokens import Hidden
-from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions, TaskOptions
+from ._calls.options import SubmitOptions, TaskOptions
 from ._calls.signatures import takes
 from ._calls.status import TaskStatus
 from ._ends import Ends
@@ -32,7 +32,6 @@ from ._submission.overloads import Submit, typed_as
 from ._submission.signals import describe_signal, signal_or_start
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, newest_with_key, search
-from .batch.hooks import pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
 from .coordination._claims import this_process
@@ -150,8 +149,7 @@ class Client:
           then overlap, so you cannot combine it with ``limits``, ``one_per``, ``at_most_once`` or undo tasks.
         """
         kind, args = pop_first("kind", args, named)
-        # `YIELDING` lists the options that go to the function instead, if it has a parameter of the same name.
-        options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
+        options = pop_options(SubmitOptions, kind, args, named)
         call = call_of(kind, args, named)
         new = describe(call, self.nodes, options)
         # `submit_once` returns the task's id, and a message if the key belongs to a task of another type.
@@ -256,7 +254,8 @@ class Client:
     def _describe_schedule(self, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         name, args = pop_first("name", args, named)
         kind, args = pop_first("kind", args, named)
-        hook, options = pop_hook(kind, named), pop_options(ScheduleOptions, YIELDING_IN_SCHEDULES, kind, args, named)
+        options = pop_options(ScheduleOptions, kind, args, named)
+        hook = options.pop("on_failure", None)
         call = call_of(kind, args, named)
         # In a Django project, the time zone defaults to `TIME_ZONE`, but only for the default client and for the tasks
         # of another framework, which `adapt` recognises.

@@ -12,7 +12,7 @@ from ._calls.options import OptionsBesideResources
 from ._forms.resources import Resources
 from ._futures import Futures, shared_options
 from .client import Client
-from .tasks import Shorthand
+from .tasks import Call
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -65,7 +65,7 @@ class Executor(BaseExecutor):
 
     def submit(self, fn: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Submit a function with its arguments. ``fn`` may also be the name of a task type."""
-        return self._futures.add(Shorthand.of(fn, args, kwargs))
+        return self._futures.add(Call(fn, args, kwargs))
 
     @overload  # type: ignore[override]
     def map(

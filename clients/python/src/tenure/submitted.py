@@ -16,15 +16,14 @@ from collections.abc import Generator, Iterable, Iterator, Mapping
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Generic
 
-from ._base.text import json_text, printable
+from ._base.text import printable
 from ._calls.changes import Changes, changed_fields
 from ._calls.results import read_result
 from ._calls.status import TaskStatus
 from ._ends import Ends, ReadFuture, check_kind
-from ._forms.arguments import encode
 from ._forms.fields import state_of
 from ._forms.resources import Resources
-from ._forms.values import dumps, to_json, with_sorted_sets
+from ._forms.values import dumps
 from ._http import escape
 from ._http.polling import PENDING, Steps, end_of, poll, ready
 from ._http.threads import each_in_own_thread
@@ -152,7 +151,7 @@ class Task(Generic[R_co]):
         or has timed out. If the task has finished, the error has the code ``ended``.
         """
         path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}"
-        self._http.send("POST", path, {"value": with_sorted_sets(dumps(value))}, repeatable=True)
+        self._http.send("POST", path, {"value": dumps(value)}, repeatable=True)
 
     def send(self, name: str, value: Any = None, *, id: str | None = None) -> None:
         """Add a signal to the task's queue. The task consumes signals with the same name in order, each only once.
@@ -186,16 +185,10 @@ class Task(Generic[R_co]):
         """
         body = {name: it for name, it in (("step", step), ("rerun", rerun), ("restart", restart)) if it}
         if value is not _ABSENT:
-            body["value"] = json_text(to_json(value, is_exact=True))
+            body["value"] = dumps(value)
         if input is not _ABSENT:
-            if not isinstance(input, Call):
-                body["input"] = encode([input], {})
-            elif isinstance(input.kind, str):
-                # The task keeps its headers, so only the marks of `encode` can tell a list from several arguments.
-                body["input"] = encode(input.args, input.kwargs)
-            else:
-                # The call names a function. `resolve` returns the fields of its submission first, with the input.
-                body["input"] = resolve(input, (), "task")[0]["payload_text"]
+            call = input if isinstance(input, Call) else Call(self._function or "", [input])
+            body["input"] = resolve(call, ())[0]["payload_text"]
         if result is not _ABSENT:
             body["result"] = dumps(result)
         path = f"/v1/tasks/{escape(self.id)}/resume"

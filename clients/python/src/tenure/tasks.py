@@ -38,8 +38,8 @@ from ._calls.retries import Errors, classes_of
 from ._calls.signatures import takes
 from ._forms.arguments import Parameters
 from ._forms.fields import check_options
-from ._forms.header import Header
-from ._forms.values import module_name
+from ._forms.names import module_name
+from ._forms.released.inputs import Header
 from .errors import Fatal, NotJson
 
 if TYPE_CHECKING:
@@ -301,18 +301,6 @@ class Call(Generic[R_co]):
         """Submit a task like :meth:`submit`, without blocking the event loop."""
         check_options(options, SubmitOptions)
         return await DefaultClient.submit_async(self, options)
-
-
-class Shorthand(Call[Any]):
-    """A call that the package has built from a task type and values, as in ``client.submit("add", [1, 2])``.
-
-    Its only argument may stand for the list of all arguments. In a :class:`Call` of the application, it never does.
-    """
-
-    @staticmethod
-    def of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any] | None = None) -> Call[Any]:
-        """Return the call of a function or a task type. The arguments of a function are never ambiguous."""
-        return (Shorthand if isinstance(kind, str) else Call)(kind, args, kwargs or {})
 
 
 class DefaultClient:

@@ -26,12 +26,8 @@ def sweep(on_failure: str | None = "stop") -> str | None:
     return on_failure
 
 
-@tenure.task
-def sweep_with(**options: str | None) -> str | None:
-    return options.get("on_failure", "stop")
-
-
 TOLD: list[tenure.Failure] = []
+ZERO = '{"$tenure": "call", "kwargs": {"number": 0}}'
 
 
 @tenure.task(name="note-failure", on_failure=mail)
@@ -52,7 +48,7 @@ class Hooks(RealCluster):
         self.until(lambda: TOLD)
         (failure,) = TOLD
         assert failure.keys() == tenure.Failure.__annotations__.keys()
-        assert (failure["task"], failure["kind"], failure["key"], failure["input"]) == (task.id, "invert", "zero", "0")
+        assert (failure["task"], failure["kind"], failure["key"], failure["input"]) == (task.id, "invert", "zero", ZERO)
         assert "ZeroDivisionError" in (failure["output"] or "")
 
     def test_the_hook_of_a_schedule_gets_the_failure_and_can_be_removed(self) -> None:
@@ -75,9 +71,13 @@ class Hooks(RealCluster):
 
 
 class Descriptions(unittest.TestCase):
-    def test_a_submitted_function_keeps_its_own_argument(self) -> None:
+    def test_a_parameter_called_on_failure_needs_with_args(self) -> None:
         with tenure.testing.cluster(sweep) as client:
-            assert client.submit(sweep, on_failure="skip").result(60) == "skip"
+            self.assertRaisesRegex(TypeError, "with_args", client.submit, sweep, on_failure="skip")
+            call = sweep.with_args(on_failure="skip")
+            assert client.schedule("a", call, every=3600, on_failure=mail).on_failure == "mail"
+            assert client.schedules.run("a").result(60) == "skip"
+            self.assertRaisesRegex(TypeError, "tenure.Hook", client.schedule, "a", call, every=60, on_failure="b")
 
     def test_a_run_without_a_cluster_tells_the_hook(self) -> None:
         TOLD.clear()
@@ -85,20 +85,11 @@ class Descriptions(unittest.TestCase):
         self.assertRaises(ZeroDivisionError, tenure.testing.run, invert.with_args(0))
         (failure,) = TOLD
         assert failure.keys() == tenure.Failure.__annotations__.keys()
-        assert (failure["kind"], failure["input"]) == ("invert", "0")
+        assert (failure["kind"], failure["input"]) == ("invert", ZERO)
 
     def test_a_hook_has_no_hook(self) -> None:
         assert describe_hook(note, ()) == {"kind": "note-failure", "queue": True}
         self.assertRaises(TypeError, tenure.Hook, note, on_failure=mail)
-
-    def test_a_scheduled_function_keeps_its_own_argument(self) -> None:
-        with tenure.testing.cluster(sweep, sweep_with) as client:
-            for function in (sweep, sweep_with):
-                for given, hook, argument in (("skip", None, "skip"), (None, None, None), (mail, "mail", "stop")):
-                    assert client.schedule("a", function, every=3600, on_failure=given).on_failure == hook
-                    assert client.schedules.run("a").result(60) == argument
-            assert client.schedule("a", mail, {}, every=3600, on_failure=None).on_failure is None
-            self.assertRaisesRegex(TypeError, "tenure.Hook", client.schedule, "a", mail, {}, every=60, on_failure="b")
 
     def test_a_hook_has_options(self) -> None:
         for task in (mail, "mail", shell("true")):
@@ -108,5 +99,6 @@ class Descriptions(unittest.TestCase):
 
     def test_a_hook_takes_the_failure_or_has_its_own_arguments(self) -> None:
         assert describe_hook(mail, ()) == {"kind": "mail", "retries": 7, "queue": True}
-        assert describe_hook(tenure.Hook(mail_to.with_args("a", "b")), ())["payload_text"].strip() == '["a", "b"]'
+        assert '"address": "a"' in describe_hook(tenure.Hook(mail_to.with_args("a", "b")), ())["payload_text"]
+        assert describe_hook(tenure.Hook(tenure.Call("mail")), ())["payload_text"], "an empty input gets the failure"
         self.assertRaisesRegex(TypeError, "text", describe_hook, mail_to, ())

@@ -15,7 +15,6 @@ from real_cluster import RealCluster, shell
 from test_cluster import Cluster, double
 
 import tenure
-from tenure._submission.describe import describe
 from tenure.batch import _uploads as uploads
 
 PROGRAM = """import os, sys, tenure
@@ -222,12 +221,9 @@ class Uploads(Cluster):
         cluster.fault = lambda method, path: (200, {"job": job, "tasks": []} if "/tasks" in path else job)
         self.assertRaisesRegex(tenure.TenureError, "before it had all its tasks", list, client.job("a").results())
 
-    def test_only_a_job_sorts_sets(self) -> None:
+    def test_equal_sets_give_equal_inputs(self) -> None:
         calls = [tenure.Call("a", [[{frozenset(items)}]]) for items in ([0, 8], [8, 0])]
         assert uploads.describe_member(calls[0], (), {}) == uploads.describe_member(calls[1], (), {})
-        assert "[2, 11]" in describe(double.with_args({2, 11}))["payload_text"]
-        marked = double.with_args([{1}, "ü", 0.1])
-        assert uploads.describe_member(marked, (), {})["payload_text"] == describe(marked)["payload_text"].lstrip()
 
     def test_parts_have_all_tasks_and_keep_their_limits(self) -> None:
         for seed in range(100):

@@ -68,7 +68,7 @@ class Hooks(unittest.TestCase):
             executor.submit(scale, 4, 5).result(60)
             self.assertRaises(tenure.TaskFailed, client.submit("scale", 6).result, 60)
         assert submitted == {"t1": (2,), "t2": (4, 5), "t3": (6,)}
-        assert seen == [("t1", (2,), {"by": 3}, True, 6), ("t2", (4, 5), {}, False, 20), ("t3", (), {}, False, None)]
+        assert seen == [("t1", (2, 3), {}, True, 6), ("t2", (4, 5), {}, False, 20), ("t3", (), {}, False, None)]
 
     def test_a_hook_learns_of_a_final_error_without_a_request_in_the_event_loop(self) -> None:
         finals, loops, send = [], [], tenure._http.Transport.send

@@ -92,7 +92,7 @@ class Models(unittest.TestCase):
 
     def test_the_form_of_the_previous_release_and_this_one_stand_for_the_same_model(self) -> None:
         patch = Patch(url="https://example.com")
-        name, text = json.loads(dumps(patch))["value"]
+        name, text = f"{__name__}:Patch", patch.model_dump_json(by_alias=True)
         released = json.dumps({"$tenure": "tenure:model", "value": [name, text]})
         assert dict(loads(released)) == dict(patch)
         assert places_of([{"kind": "update", "input": released}], [tenure.Call("update", [patch])]) == [0]

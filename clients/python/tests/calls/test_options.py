@@ -7,7 +7,6 @@ import functools
 import inspect
 import json
 import unittest
-import warnings
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -102,55 +101,26 @@ class Options(unittest.TestCase):
     def test_one_per_takes_only_a_string(self) -> None:
         self.assertRaisesRegex(TypeError, "`one_per` takes a string.* not 17", self.sent, "ship", one_per=17)
 
-    def test_a_parameter_with_the_name_of_an_option_gets_a_warning_and_a_way_out(self) -> None:
+    def test_a_name_that_is_both_an_option_and_a_parameter_is_refused(self) -> None:
+        decorated = functools.wraps(lambda: 0)(lambda timeout=1: 0)
+        for function in (lambda timeout=1: 0, lambda *, timeout=1: 0, lambda **more: 0, decorated):
+            for send in (self.sent, self.scheduled):
+                with self.assertRaisesRegex(TypeError, "`timeout` is both.*with_args"):
+                    send(tenure.task(name="fetch")(function), timeout=5)
+
+    def test_with_args_or_a_position_keeps_an_argument_apart_from_the_option(self) -> None:
         read = tenure.task(name="read")(lambda user, key="all": 0)
-        with self.assertWarnsRegex(RuntimeWarning, "`key` sets an option.*with_args") as warned:
-            assert self.sent(read, "ann", key="mail")["once_key"] == "mail"
-        assert warned.filename == __file__
-        with warnings.catch_warnings():
-            warnings.simplefilter("error")
-            assert self.sent(read.with_args("bob", key="mail"), key="1")["payload"] == ["bob", "mail"]
-            assert self.sent(read, "bob", "mail", key="2")["payload"] == ["bob", "mail"]
+        for new in (self.sent(read.with_args("bob", key="mail"), key="1"), self.sent(read, "bob", "mail", key="2")):
+            assert new["payload"]["kwargs"] == {"user": "bob", "key": "mail"} and new["once_key"] in ("1", "2")
 
-    def test_a_function_keeps_the_arguments_whose_options_yield(self) -> None:
-        wrap = functools.wraps(lambda: 0)
-        for function in (lambda headers=None: 0, lambda **more: 0, wrap(lambda **more: print(more))):
-            with self.assertWarnsRegex(RuntimeWarning, "`headers` goes to the function"):
-                new = self.sent(tenure.task(name="fetch")(function), headers={"a": "text"})
-            assert "a" not in new.get("headers", ()) and "text" in new["payload_text"]
-        assert "headers" in self.sent(tenure.task(name="fetch")(wrap(lambda *args: 0)), headers={"a": "b"})
-        with self.assertWarns(RuntimeWarning):
-            plan = self.scheduled(tenure.task(name="sum")(lambda start: 0), every=1, start=5)
-        assert plan["task"]["payload_text"].strip() == "5"
-
-    def test_an_option_that_kwargs_or_a_decorator_would_take_gets_a_warning(self) -> None:
-        for function in (lambda **more: 0, functools.wraps(lambda: 0)(lambda timeout=1: 0)):
-            with self.assertWarnsRegex(RuntimeWarning, "`timeout` sets an option"):
-                self.sent(tenure.task(name="fetch")(function), timeout=5)
-
-    def test_a_decorator_that_only_passes_arguments_on_takes_no_option(self) -> None:
-        def passing(inner: Any) -> Any:
-            return functools.wraps(inner)(lambda *args, **kwargs: inner(*args, **kwargs))
-
-        def taking(inner: Any) -> Any:
-            return functools.wraps(inner)(lambda *args, **kwargs: kwargs.pop("backoff") and inner(*args, **kwargs))
-
-        def delegating(inner: Any) -> Any:
-            return functools.wraps(inner)(lambda *args, **kwargs: print(inner, *args, **kwargs))
-
-        plain = tenure.task(name="plain")(passing(passing(lambda: 0)))
-        with warnings.catch_warnings():
-            warnings.simplefilter("error", RuntimeWarning)
-            assert self.sent(plain, backoff=30, retries=1)["backoff_ms"] == 30_000
-            assert self.scheduled(plain, every=1, deadline=MINUTE)["task"]["deadline_in_ms"] == 60_000
-        for function in (taking(lambda: 0), delegating(lambda: 0), lambda backoff: 0):
-            with self.assertWarnsRegex(RuntimeWarning, "`backoff` goes to the function"):
-                self.sent(tenure.task(name="plain")(passing(function)), backoff=30)
+    def test_the_kwargs_of_a_decorator_take_no_option(self) -> None:
+        wrapped = tenure.task(name="plain")(functools.wraps(lambda: 0)(lambda *args, **kwargs: print(kwargs)))
+        assert self.sent(wrapped, backoff=30)["backoff_ms"] == 30_000
 
     def test_the_names_of_our_own_parameters_are_free(self) -> None:
         named = {"kind": 1, "name": 2, "function": 3}
         notify = tenure.task(name="notify")(lambda kind, name, function: 0)
         task = asyncio.run(tenure.AsyncClient(self.client).submit(notify, **named))
-        assert self.cluster.tasks[task.id]["payload"] == [1, 2, 3]
-        assert self.scheduled(notify, every=1, **named)["task"]["payload_text"].strip() == "[1, 2, 3]"
+        assert self.cluster.tasks[task.id]["payload"]["kwargs"] == named
+        assert json.loads(self.scheduled(notify, every=1, **named)["task"]["payload_text"])["kwargs"] == named
         assert self.sent(kind="a")["kind"] == self.client.schedule(name="plan", kind="a", every=1).kind

@@ -8,16 +8,11 @@ import random
 import unittest
 from collections import Counter
 from contextvars import Context
-from dataclasses import dataclass
 from typing import Annotated, Any, Literal, NamedTuple, NewType, Optional, TypedDict, Union
 
 import tenure
 from tenure._forms.annotations import fitted
-from tenure._forms.marks import Input
-from tenure._forms.results import retyped
-from tenure._forms.values import dumps
 from tenure._workflows.inputs import places_of
-from tenure.batch._uploads import describe_member
 
 
 class Size(enum.IntEnum):
@@ -62,30 +57,19 @@ def move(source: Any, target: Any = None) -> None:
     pass
 
 
-@dataclass
-class Parcel:
-    weight: int
-    price: float
-
-
-@tenure.task
-def ship(parcel: Parcel) -> None:
-    pass
-
-
 def places(stored: list[str], *calls: tenure.Call[Any]) -> list[int | None]:
     return places_of([{"kind": "move", "input": text} for text in stored], calls)
 
 
 class Results(unittest.TestCase):
-    def test_an_annotation_brings_all_types_back(self) -> None:
+    def test_an_annotation_brings_back_the_types_of_plain_json(self) -> None:
         for seed in range(500):
             value, wanted = draw(random.Random(seed), seed % 4)
-            assert repr(fitted(retyped(json.loads(dumps(value)), wanted), wanted)) == repr(value), (seed, wanted)
+            assert repr(fitted(json.loads(json.dumps(value)), wanted)) == repr(value), (seed, wanted)
 
-    def test_a_part_that_does_not_fit_stays(self) -> None:
+    def test_a_key_that_does_not_fit_is_refused(self) -> None:
         for value in ({"all": 1, "007": 2}, {"1": 1, "1.0": 2}):
-            assert retyped(value, dict[int, int]) == value
+            self.assertRaises(ValueError, fitted, value, dict[int, int])
 
 
 class Inputs(unittest.TestCase):
@@ -103,13 +87,6 @@ class Inputs(unittest.TestCase):
     def test_the_listed_headers_name_the_arguments_of_an_earlier_signature(self) -> None:
         child = {"kind": "move", "input": "[1, 2]    ", "headers": {"tenure-names": "move(target, source)"}}
         assert places_of([child], [move.with_args(source=2, target=1)]) == [0]
-
-    def test_a_child_belongs_to_its_input_after_the_class_of_that_has_moved(self) -> None:
-        new = describe_member(ship.with_args(Parcel(1, 2.0)), (), {})
-        text = new["payload_text"].replace(Parcel.__module__, "parcels_before_the_move")
-        _, headers = Input(text, "", {}, {}, 1).sent(new["kind"], keeps_bytes=True)
-        child = {"kind": new["kind"], "input": text, "headers": headers}
-        assert places_of([child], [ship.with_args(Parcel(2, 1.0)), ship.with_args(Parcel(1, 2.0))]) == [1]
 
     def test_the_order_counts_in_a_list_and_not_in_a_set(self) -> None:
         stored = ['{"a": {"$tenure": "set", "value": [2, 1]}}', '{"a": [2, 1]}']

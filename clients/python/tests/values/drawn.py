@@ -57,7 +57,7 @@ KEYS += [(Colour.RED, Colour), (3, NewType("Id", int)), (2, Literal[2]), ("2", U
 PLAIN = [*KEYS, (Shelf(Size.SMALL, {1: 2}), Shelf), ({"place": (1, Colour.RED)}, Order), (b"ab", bytes)]
 PLAIN += [(Counter({1: 2}), Counter[int]), (OrderedDict(b=1, a=2), OrderedDict[str, int]), ([], list[Size])]
 
-#: The values whose plain JSON fits another member of their union. Only a sender with the annotation can tell that.
+#: The values whose plain JSON fits another member of their union.
 AMBIGUOUS = [(Size.SMALL, Union[int, Size]), ({1: 1, "2": 2}, dict[Union[int, str], int])]
 AMBIGUOUS += [((1, 2), Union[list[int], tuple[int, int]]), ({Colour.RED: 1}, dict[Union[str, Colour], int])]
 

@@ -8,7 +8,6 @@ import json
 import sys
 import typing
 import unittest
-import warnings
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -16,17 +15,15 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Optional, TypedDict, Union
-from unittest import mock
 
 import numpy
 import pandas
 from pydantic import BaseModel
 
 import tenure.testing
-from tenure._calls.results import dump_result, read_result
-from tenure._forms import remarks
+from tenure._calls.results import read_result
 from tenure._forms.arguments import Parameters
-from tenure._forms.header import header_in
+from tenure._forms.values import dumps
 from tenure._submission.describe import describe_hook
 
 
@@ -80,8 +77,7 @@ def taking(annotation):
 def called(function, *args, **kwargs):
     """Return the result of a function for the arguments as they arrive from Python."""
     parameters = Parameters(function)
-    text, headers = parameters.write(args, kwargs).sent("f")
-    args, kwargs = parameters.decode(text.encode(), header_in(headers, "f"))
+    args, kwargs = parameters.decode(parameters.write(args, kwargs).encode())
     return function(*args, **kwargs)
 
 
@@ -93,7 +89,7 @@ def posted(function, data):
 
 def returned(function, value):
     task = tenure.task(name="returned")(function)
-    return read_result(task, {"id": "t1", "state": "done", "output": dump_result(task, value)})
+    return read_result(task, {"id": "t1", "state": "done", "output": dumps(value)})
 
 
 def logged(function):
@@ -101,22 +97,13 @@ def logged(function):
     return functools.wraps(function)(lambda *args, **kwargs: function(*list(args), **kwargs))
 
 
-class Case(unittest.TestCase):
-    def setUp(self):
-        caught = warnings.catch_warnings()
-        caught.__enter__()
-        self.addCleanup(caught.__exit__, None, None, None)
-        warnings.simplefilter("error", RuntimeWarning)
-        remarks._LOGGED.clear()
-
-
-class FromPython(Case):
+class FromPython(unittest.TestCase):
     def assert_arrives(self, annotation, value):
         function = taking(annotation)
         copies = called(function, value), called(function, value=value), returned(function, value)
-        assert [*map(repr, copies)] == [repr(value)] * 3 and not remarks._LOGGED, annotation
+        assert [*map(repr, copies)] == [repr(value)] * 3, annotation
 
-    def test_the_json_stays_plain_if_the_annotation_restores_it(self):
+    def test_a_value_arrives_with_or_without_its_annotation(self):
         pairs = [
             ("dict[int, Point] | None", {1: Point(2)}),
             ("list[Move | Say]", [{"kind": "move", "to": (1, 2)}, {"kind": "say", "to": [1, 2]}]),
@@ -124,20 +111,22 @@ class FromPython(Case):
             ("Counter[Size]", Counter([Size.SMALL])),
             ("tuple[OnlyForTypeCheckers, Literal[Size.SMALL], tuple[()]]", (1, Size.SMALL, ())),
             ("defaultdict[float, tuple]", defaultdict(None, {0.5: (1,)})),
-            ("numpy.float32", numpy.float32(0.1)),
         ]
         for annotation, value in pairs:
             self.assert_arrives(annotation, value)
-            assert "$tenure" not in Parameters(taking(annotation)).write([value], {}).text
+            self.assert_arrives(Any, value)
 
-    def test_a_value_names_its_types_if_a_union_would_misread_its_json(self):
+    def test_a_union_keeps_the_member_that_was_sent(self):
         self.assert_arrives("dict[int | str, int]", {1: 1, "2": 2})
         self.assert_arrives("list[int | Size]", [1, Size.SMALL])
         self.assert_arrives("Sequence[int] | tuple[int, int] | Point", Point(1))
         self.assert_arrives("list[int] | tuple[int, ...]", (1, 2))
-        assert Parameters(taking("int | Size")).write([1], {}).text == "1"
 
-    def test_a_subclass_comes_back_in_a_field_and_from_pandas(self):
+    def test_an_annotated_subclass_comes_back(self):
+        self.assert_arrives(numpy.float32, numpy.float32(0.1))
+        assert type(called(taking(Name), Name("a"))) is Name
+        day = type("Day", (date,), {})
+        self.assertRaisesRegex(TypeError, "register_type", called, taking(day), day(2026, 1, 2))
         self.assert_arrives(Folder, Folder(date.min, words=Counter("ab")))
         self.assert_arrives(pandas.Timestamp, pandas.Timestamp("2026-01-02"))
 
@@ -154,39 +143,33 @@ class FromPython(Case):
         arguments = (Size.SMALL, Point(1), Size.SMALL), {"c": (1,), "a": Size.SMALL}
         assert repr(called(function, *arguments[0], **arguments[1])) == repr(function(*arguments[0], **arguments[1]))
 
-    def test_a_change_without_an_annotation_gets_a_warning_at_the_call(self):
-        cases = [(Any, {1: 2}, "key of the type `int`"), (dict, {"a": [(1,)]}, "`tuple` arrives as a list")]
-        cases += [(list, [Size.SMALL], "`Size` arrives as its plain value"), (Name, Name("a"), "arrives as a `str`")]
-        for annotation, value, text in cases:
-            with self.assertWarnsRegex(RuntimeWarning, f"`value` of `function` changes.*{text}") as caught:
-                called(taking(annotation), value)
-            assert caught.filename == __file__
-            with self.assertLogs("tenure") as logs:
-                returned(taking(annotation), value)
-                returned(taking(annotation), value)
-            assert len(logs.output) == 1 and text in logs.output[0]
-
-    def test_a_checkpoint_that_changes_gets_a_warning(self):
-        save = tenure.task(name="save-counts")(lambda: tenure.current().checkpoint({1: 2}))
-        with self.assertLogs("tenure") as logs:
-            tenure.testing.run(save.with_args())
-        assert "the checkpoint of `save-counts` changes" in logs.output[0]
-
-    def test_no_warning_comes_for_a_value_that_arrives_equal_or_as_annotated(self):
+    def test_a_value_arrives_equal_or_as_annotated(self):
         for value in ({"a": [1, None]}, {(1, 2): (3,)}, {(1, 2)}, Folder(date.min, {1: Size.SMALL}), numpy.int8(1)):
             assert called(lambda value: value, value) == value
-        assert called(taking(Sequence[int]), (1, 2)) == [1, 2] and called(taking(float), 1) == 1
+        assert called(taking(Sequence[int]), (1, 2)) == (1, 2) and called(taking(list[int]), (1, 2)) == [1, 2]
+        assert called(taking(date), datetime.min) == datetime.min and called(taking(float), 1) == 1
 
         def older(name: str = None):
             return name
 
         assert called(older, None) is None
 
-    def test_an_imprecise_annotation_gets_a_warning_and_the_value_arrives(self):
-        for annotation, value in ((int, "5"), (Optional[str], {"value": 1}), (list[int], [None]), (User, 5)):
-            with self.assertWarnsRegex(RuntimeWarning, "does not fit its annotation: found"), self.assertLogs("tenure"):
-                remarks._LOGGED.clear()
-                assert called(taking(annotation), value) == called(taking(annotation), value=value) == value
+    def test_a_value_of_another_type_is_refused(self):
+        cases = [(int, "5"), (Optional[str], {"a": 1}), (list[int], [None]), (User, 5), (dict[str, int], {7: 30})]
+        cases += [(Size, enum.IntEnum("Other", "SMALL").SMALL), (Point, typing.NamedTuple("Other", [("y", int)])(1))]
+        for annotation, value in cases:
+            for error, send in ((TypeError, called), (tenure.Invalid, returned)):
+                self.assertRaisesRegex(error, "does not fit its annotation: found", send, taking(annotation), value)
+
+    def test_a_field_that_would_arrive_with_another_type_is_refused(self):
+        for value in (
+            Folder(None),
+            Folder("2026-01-02"),
+            Folder(date.min, {1: 1}),
+            Point("1"),
+            User.model_construct(age=""),
+        ):
+            self.assertRaisesRegex(TypeError, "the field `.*` does not fit its annotation", dumps, value)
 
     def test_invalid_json_for_a_class_is_refused_without_quoting_it(self):
         cases = [(Size, 777, "not a valid `Size`"), (User, {"age": "777x"}, "`age`: Input should be a valid integer")]
@@ -194,7 +177,7 @@ class FromPython(Case):
         for annotation, value, text in cases:
             function = taking(annotation)
             for error, send in ((TypeError, called), (ValueError, posted), (tenure.Invalid, returned)):
-                with self.assertRaisesRegex(error, text) as raised, mock.patch("logging.Logger.warning"):
+                with self.assertRaisesRegex(error, text) as raised:
                     send(function, value)
                 assert "777" not in str(raised.exception)
 
@@ -215,7 +198,7 @@ class FromPython(Case):
             self.assertRaisesRegex(TypeError, "contains itself", called, taking(annotation), loop)
 
 
-class FromOtherLanguages(Case):
+class FromOtherLanguages(unittest.TestCase):
     def test_plain_json_becomes_the_annotated_class(self):
         inner = {"opened": "2026-01-02", "sizes": {"7": 1}}
         folder = Folder(date(2026, 1, 2), {7: Size.SMALL})
@@ -237,10 +220,9 @@ class FromOtherLanguages(Case):
 
         assert posted(purge, {"force": False}) == posted(logged(purge), {"force": False}) == (False, None)
         assert posted(purge, {}) == (False, None) and posted(purge, {"size": 1})[1] is Size.SMALL
-        assert posted(lambda force=False: force, {"force": False}) is False
         assert posted(lambda a, b: a - b, {"b": 1, "a": 3}) == 2
 
-    def test_any_other_object_is_refused_for_a_scalar(self):
+    def test_an_input_without_a_reading_is_refused(self):
         def purge(force: bool = False, depth: Literal[1, 2] | None = None):
             raise AssertionError
 
@@ -250,14 +232,39 @@ class FromOtherLanguages(Case):
             [True, {"a": 1}],
             {"$tenure": "call", "args": [{"force": False}]},
         ):
-            self.assertRaisesRegex(
-                ValueError, "of `purge` is annotated as .* cannot be a JSON object", posted, purge, data
-            )
+            self.assertRaisesRegex(ValueError, "of `purge` does not fit", posted, purge, data)
+        for data in (42, {"dry_run": True}, [1, 2]):
+            self.assertRaises(ValueError, posted, lambda: 0, data)
 
-    def test_a_parameter_that_may_be_a_dictionary_gets_the_whole_object(self):
-        for function in (lambda value: value, lambda value=None, b=1: value, taking("int | dict"), taking("Unknown")):
-            assert posted(function, {"value": 1}) == {"value": 1}
-        assert called(lambda value=False: value, {"value": 1}) == {"value": 1}
+    def test_an_input_with_two_readings_is_refused(self):
+        cases = [(lambda users, subject="": 0, ["ann", "bob"]), (lambda *rest: 0, [1, 2]), (lambda days=30: 0, None)]
+        cases += [(lambda force=False: 0, {"force": False}), (taking("int | dict"), {"value": 1})]
+        for function, data in cases:
+            for one in (function, logged(function)):
+                self.assertRaisesRegex(ValueError, "could mean one argument or", posted, one, data)
+        self.assertRaisesRegex(ValueError, "several types", posted, taking(Union[Path, date]), "2026-01-02")
+
+    def test_an_input_with_one_reading_runs(self):
+        def notify(users: list[str], subject: str = ""):
+            return users, subject
+
+        def cleanup(days: int = 30):
+            return days
+
+        assert posted(notify, ["ann", "bob"]) == (["ann", "bob"], "") and posted(cleanup, None) == 30
+        assert posted(notify, [["ann"], "Hi"]) == posted(notify, {"users": ["ann"], "subject": "Hi"}) == (["ann"], "Hi")
+        assert posted(lambda a, b: a - b, [3, 1]) == 2 and posted(lambda a, b=0: a, [1, 2, 3]) == [1, 2, 3]
+        assert posted(lambda order: order, {"id": 1}) == {"id": 1}
+        assert posted(lambda a: a, None) is posted(lambda a=None: a, None) is None
+        assert [posted(lambda: 0, data) for data in (None, [], {})] == [0] * 3
+        assert Parameters(lambda days=30: 0).decode(b"") == ([], {})
+
+    def test_a_decorator_may_supply_an_argument(self):
+        def save(db, order):
+            return db, order
+
+        supplied = functools.wraps(save)(lambda *args, **kwargs: save("db", *args, **kwargs))
+        assert posted(supplied, {"id": 1}) == ("db", {"id": 1}) and posted(supplied, 5) == ("db", 5)
 
     def test_a_hook_may_take_its_failure_as_a_model(self):
         class Report(BaseModel):
@@ -266,7 +273,6 @@ class FromOtherLanguages(Case):
         describe_hook(tenure.task(name="report")(taking(Report)), ())
         assert posted(taking(Report), dict.fromkeys(tenure.Failure.__required_keys__, "")) == Report(text="")
 
-    def test_a_hook_gets_its_failure_whatever_its_annotation_says(self):
+    def test_a_failure_is_never_taken_for_named_arguments(self):
         failure = dict.fromkeys(tenure.Failure.__required_keys__, "")
-        with self.assertLogs("tenure"):
-            assert posted(taking(str), failure) == failure
+        assert posted(lambda text, **more: text, failure) == failure and posted(lambda: 0, failure) == 0

@@ -4,13 +4,13 @@ import asyncio
 import subprocess
 import sys
 import unittest
-import warnings
 from contextlib import ExitStack
 from pathlib import Path
 
 import tenure
 import tenure.testing
-from tenure._calls.results import dump_result, read_result
+from tenure._calls.results import read_result
+from tenure._forms.values import dumps
 from values.drawn import AMBIGUOUS, PLAIN, TAGGED, described, draw, echo_of
 
 ALL = [*PLAIN, *TAGGED, *AMBIGUOUS]
@@ -23,8 +23,7 @@ CALLS = [echo.with_args(value) for echo, (value, _) in zip(ECHOES, CASES)]
 #: A job can have at most 16 task types.
 GROUPS = [CALLS[first : first + 16] for first in range(0, len(CALLS), 16)]
 
-#: The sender of a signal does not know its type.
-SIGNALS = [draw(seed, [*PLAIN, *TAGGED]) for seed in range(0, 60, 2)]
+SIGNALS = [draw(seed, ALL) for seed in range(0, 60, 2)]
 
 
 def expected(cases):
@@ -45,6 +44,14 @@ def with_children():
     return [described(result) for n, calls in enumerate(GROUPS) for result in run.map(f"s{n}", calls)]
 
 
+@tenure.task(retries=1, backoff=0.001)
+def with_checkpoint():
+    if (values := tenure.current().resume(None)) is None:
+        tenure.current().checkpoint([value for value, _ in CASES])
+        raise ConnectionError
+    return [*map(described, values)]
+
+
 @tenure.task
 def with_signals():
     return [described(tenure.current().signal(f"s{n}", type=wanted)) for n, (_, wanted) in enumerate(SIGNALS)]
@@ -55,9 +62,9 @@ class Paths(unittest.TestCase):
     def setUpClass(cls):
         stack = ExitStack()
         cls.addClassCleanup(stack.close)
-        cls.client = stack.enter_context(tenure.testing.cluster(*ECHOES, with_steps, with_children, with_signals))
-        stack.enter_context(warnings.catch_warnings())
-        warnings.filterwarnings("error", "the argument")
+        cls.client = stack.enter_context(
+            tenure.testing.cluster(*ECHOES, with_steps, with_children, with_checkpoint, with_signals)
+        )
 
     def check(self, results):
         self.assertEqual([*map(described, results)], expected(CASES))
@@ -104,6 +111,9 @@ class Paths(unittest.TestCase):
     def test_child(self):
         self.assertEqual(self.client.submit(with_children).result(60), expected(CASES))
 
+    def test_checkpoint(self):
+        self.assertEqual(self.client.submit(with_checkpoint).result(60), [described(value) for value, _ in CASES])
+
     def test_signal(self):
         task = self.client.submit(with_signals)
         for number, (value, _) in enumerate(SIGNALS):
@@ -126,6 +136,7 @@ class Forms(unittest.TestCase):
         for seed in range(600):
             value, wanted = case = draw(seed, ALL)
             echo = tenure.task(name="echo")(echo_of(wanted, "echo"))
-            result = echo(*echo._arguments(echo._parameters.write([value], {}).sent("echo")[0].encode())[0])
-            copy = read_result(echo, {"id": "t1", "state": "done", "output": dump_result(echo, result)})
+            result = echo(*echo._arguments(echo._parameters.write([value], {}).encode())[0])
+            copy = read_result(echo, {"id": "t1", "state": "done", "output": dumps(result)})
             assert [described(copy)] == expected([case]), (seed, wanted)
+            assert described(read_result(None, {"state": "done", "output": dumps(value)})) == described(value), seed

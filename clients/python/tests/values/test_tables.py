@@ -109,7 +109,7 @@ class Arrays(unittest.TestCase):
             self.assertRaisesRegex(TypeError, cause, dumps, array)
 
     def test_a_registered_form_comes_first(self):
-        with mock.patch.dict("tenure._forms.values._BY_CLASS"), mock.patch.dict("tenure._forms.values._BY_NAME"):
+        with mock.patch.dict("tenure._forms.codecs._BY_CLASS"), mock.patch.dict("tenure._forms.codecs._BY_NAME"):
             tenure.register_type(np.ndarray, np.ndarray.tolist, np.array, name="array")
             assert dumps(np.arange(2)) == '{"$tenure": "array", "value": [0, 1]}'
 

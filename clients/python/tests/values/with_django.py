@@ -1,20 +1,21 @@
 """Random annotated values through Django's tasks. This is a program, because Django's settings are global."""
 
-import enum
 import json
 import os
 import subprocess
 import sys
 import time
-import warnings
+from datetime import timedelta
 from importlib import import_module
 from importlib.util import find_spec
 from unittest import mock
 
 import django
 from django.conf import settings
+from django.utils import timezone
 
 import tenure.django
+from tenure._submission.describe import describe
 from values.drawn import AMBIGUOUS, PLAIN, TAGGED, described, draw, echo_of
 
 settings.configure(
@@ -41,36 +42,32 @@ def double(count: int):
     return count * 2
 
 
-class Level(enum.IntEnum):
-    HIGH = 2
-
-
 def check_versions(client):
-    """A call pauses only if its caller has other code."""
-    # Any value matches, as it does for a caller whose version has no annotations.
-    with mock.patch("tenure.django._inputs._sent", lambda task, expected, value, remarks: (value, True)):
-        tasks = [tenure.django.task_of(double.enqueue("3")), client.submit(double, "3")]
-    # In the caller's version, this member has another number.
-    with mock.patch("tenure._forms.positions._numbered", lambda member: {"HIGH": 1}):
-        tasks += [client.submit(double, Level.HIGH)]
-        tasks += [] if IS_EARLY else [tenure.django.task_of(double.enqueue(Level.HIGH))]
-    for task in tasks:
+    """A call pauses if its caller has other code."""
+    from tenure.django._inputs import with_arguments
+    from tenure.django._results import envelope_of
+
+    # Any value fits, as it does for a caller whose version has no annotations.
+    with mock.patch("tenure._forms.expected.Expected.fitted", lambda self, value, is_strict: value):
+        envelope = json.dumps(with_arguments(double, envelope_of(double, "id"), ["3"], {}))
+        bare = describe(tenure.Call(double, ["3"]))["payload_text"]
+    for input in (envelope, bare):
+        new = {"kind": double.module_path, "payload_text": input}
+        task = client.task(client._http.send("POST", "/v1/tasks", new).json()["id"])
         deadline = time.monotonic() + 60
         while not (status := task.status()).pause:
             assert not status.is_final and time.monotonic() < deadline, status
             time.sleep(0.02)
-        if task is tasks[-1] and not IS_EARLY:
-            # The claims do not apply to arguments that an operator has corrected.
-            envelope = json.loads(client._http.send("GET", f"/v1/tasks/{task.id}/input").json()["input"])
-            edited = json.dumps({**envelope, "args": [3]})
-            subprocess.run([os.environ["TENURE_BINARY"], "task", "resume", task.id, "--input", edited], check=True)
-            assert task.result(60)["value"] == 6
-        else:
-            task.cancel()
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        assert tenure.django.task_of(double.enqueue("3")).result(60)["value"] == "33"
-        assert client.submit(double, "3").result(60) == "33"
+        edited = input.replace('"3"', "3")
+        subprocess.run([os.environ["TENURE_BINARY"], "task", "resume", task.id, "--input", edited], check=True)
+        assert client.task(task.id, of=double).result(60) == 6
+    assert is_refused(double.enqueue, "3") and is_refused(double.enqueue) and is_refused(client.submit, double, "3")
+
+    # The arguments travel by name, but the result shows them as they were passed.
+    result = double.using(run_after=timezone.now() + timedelta(hours=1)).enqueue(3)
+    for copy in (result, double.get_result(result.id)):
+        assert (copy.args, copy.kwargs) == ([3], {})
+    assert json.loads(envelope)["kwargs"] == {"count": "3"}
 
 
 def is_refused(send, *args):
@@ -84,7 +81,6 @@ def is_refused(send, *args):
 def main():
     import tenure.django.testing
 
-    warnings.filterwarnings("error", "the argument")
     with tenure.django.testing.cluster() as client:
         sent = [(echo.enqueue(value), client.submit(echo, value)) for echo, (value, _) in zip(ECHOES, CASES)]
         for (result, task), (value, wanted) in zip(sent, CASES):
@@ -98,7 +94,7 @@ def main():
         try:
             client.submit(purge.module_path, {"froce": False}).result(60)
         except tenure.TaskFailed as error:
-            assert "cannot be a JSON object" in str(error), error
+            assert "does not fit" in str(error), error
         else:
             raise AssertionError("an object was taken for a boolean")
 

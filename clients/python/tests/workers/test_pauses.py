@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, make_dataclass
-from unittest import mock
 
 from coordination.shared import SharedCluster
 from waiting import until
@@ -22,7 +21,7 @@ class Cursor:
 
 
 @tenure.task(retries=2, backoff=0.01)
-def export(old_module, old_field, starts_over=False):
+def export(old_field, starts_over=False):
     attempt = tenure.current()
     try:
         page = attempt.resume(Cursor(0)).page
@@ -32,24 +31,20 @@ def export(old_module, old_field, starts_over=False):
         raise
     if not page:
         old = make_dataclass("Cursor", [old_field])
-        old.__module__ = old_module
+        old.__module__ = __name__
         attempt.checkpoint(old(5))
         raise tenure.Retry(after=0.01)
     return page
 
 
 class Pauses(SharedCluster):
-    def test_a_checkpoint_finds_the_moved_class_of_its_default(self):
-        with running(tenure.Worker([export])), mock.patch("tenure._forms.decoding.exact_class", return_value=None):
-            assert export.delay("removed", "page").result(60) == 5
-
     def test_an_unreadable_checkpoint_pauses_the_task_unless_the_function_catches_that(self):
         with running(tenure.Worker([export])):
-            assert export.delay(__name__, "row", True).result(60) == "started over"
-            task = export.delay(__name__, "row")
+            assert export.delay("row", True).result(60) == "started over"
+            task = export.delay("row")
             until(lambda: task.status().pause or task.status().is_final)
-            assert "checkpoint cannot be read: the field `page`" in str(task.status().pause)
-            task.resume(restart=True, input=export.with_args(__name__, "page"))
+            assert "checkpoint cannot be read: `Cursor` has no field `row`" in str(task.status().pause)
+            task.resume(restart=True, input=export.with_args("page"))
             assert task.result(60) == 5
 
     def test_a_paused_task_goes_to_the_other_worker_of_the_same_node(self):

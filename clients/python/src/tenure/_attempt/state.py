@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._fork import PerProcess
-from .._forms.header import Header
+from .._forms.released.inputs import Header
 from ..errors import Fatal
 from .effects import Effects
 from .ending import Ending

@@ -155,9 +155,5 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "attached_to": lambda session: {"attached_to": session if isinstance(session, str) else SessionId.of(session)},
 }
 
-#: The options that go to the function instead if it has a parameter of that name.
-YIELDING = frozenset({"backoff", "backoff_max", "jitter", "headers", "attached_to", "survive_outage", "resources"})
-YIELDING_IN_SCHEDULES = YIELDING | {"start", "deadline"}
-
 #: The options that a worker declares for the tasks that were submitted without them.
 DECLARED = ("retries", "backoff", "backoff_max", "jitter", "timeout")

@@ -1,9 +1,8 @@
 """The result and the effects of an attempt, in the form in which they are sent and read.
 
 Suppose that a task function is annotated with ``-> Invoice``. When it has returned, the worker calls ``output_of`` to
-check the value against that annotation and encode it as JSON, and ``effects_of`` to collect the effects. A client later
-calls ``read_result`` to turn the stored JSON back into an ``Invoice``. Both sides log *remarks*, which are warnings
-about values that do not match their annotations.
+encode the value as JSON, and ``effects_of`` to collect the effects. The work is done, so the result is stored even if
+it is no ``Invoice``. A client later calls ``read_result``, which refuses such a result.
 
 A framework such as Django may wrap each result in an *envelope*. The task function then has a ``_shown_result``, a
 function that unwraps it.
@@ -17,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 
 from .._attempt.state import state_of
 from .._forms.fields import result_of
-from .._forms.remarks import Remarks, log
 from .._forms.values import dumps
 from ..errors import Fatal, Invalid, Mistake
 
@@ -30,31 +28,12 @@ def output_of(attempt: Attempt, result: Any) -> bytes:
     """Return the output for a result. Raises :class:`Fatal` if the cluster cannot store it."""
     try:
         # An empty output stands for no result, as in Rust.
-        output = b"" if result is None else dump_result(state_of(attempt).assignment.function, result).encode()
+        output = b"" if result is None else dumps(result).encode()
     except Exception as error:
         raise _unsendable(attempt, f"the result cannot be sent: {error}") from error
     if len(output) > OUTPUT_MAX:
         raise _unsendable(attempt, f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
     return output
-
-
-def dump_result(function: TaskFunction[Any, Any] | None, result: Any) -> str:
-    """Return the JSON text of a result, and log what its annotation does not describe.
-
-    The work is done, so the result is stored even if it is invalid. A caller that has the annotation refuses it.
-    """
-    if function is None or function._shown_result:  # A framework has checked the value inside its envelope.
-        return dumps(result)
-    remarks: Remarks = []
-    try:
-        # `_parameters.result` is the return annotation. Its method `sent` returns the value to encode and a flag that
-        # is not needed here. Its method `received` does the conversion for a client.
-        result = function._parameters.result.sent(result, remarks)[0]
-    except ValueError as error:
-        remarks.append(str(error))
-    text = dumps(result)
-    log(remarks)
-    return text
 
 
 def read_result(function: TaskFunction[Any, Any] | None, view: Mapping[str, Any]) -> Any:
@@ -66,21 +45,18 @@ def read_result(function: TaskFunction[Any, Any] | None, view: Mapping[str, Any]
     if function is None or view.get("kind", function.kind) != function.kind:
         return result_of(view)
     # `result_of` decodes the JSON, and raises `TaskFailed` if the task has no result.
-    value = result_of(view, function._parameters.result.shape)
-    remarks: Remarks = []
+    value = result_of(view)
     try:
-        value = typed_result(function, value, remarks)
+        return typed_result(function, value)
     except ValueError as error:
         hint = f"correct the annotation, or read the plain value with client.task({view['id']!r}).result()"
         raise Invalid(f"{view['id']}: {error}", code="invalid", hint=hint) from error
-    log(remarks)
-    return value
 
 
-def typed_result(function: TaskFunction[Any, Any], value: Any, remarks: Remarks | None = None) -> Any:
+def typed_result(function: TaskFunction[Any, Any], value: Any) -> Any:
     """Return a decoded output as its function annotates it. Raises :class:`ValueError` if it is invalid."""
     value = function._shown_result(value) if function._shown_result else value
-    return function._parameters.result.received(value, [] if remarks is None else remarks)
+    return function._parameters.result.fitted(value)
 
 
 def effects_of(attempt: Attempt) -> list[Any]:

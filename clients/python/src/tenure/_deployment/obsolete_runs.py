@@ -28,7 +28,7 @@ from urllib.parse import quote, urlencode
 
 from .._base.text import printable
 from .._forms.fields import decoded
-from .._forms.header import header_in
+from .._forms.released.inputs import header_in
 from .._http import Transport
 from .._submission.project import Project
 from ..errors import Fatal, TenureError

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from importlib.machinery import ModuleSpec
 
-from .values import imported_class, is_imported, name_of
+from .names import imported_class, is_imported, name_of
 
 
 def successor(name: str, annotated: Sequence[type]) -> type | None:

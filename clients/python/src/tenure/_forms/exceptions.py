@@ -26,8 +26,8 @@ from .._base.tokens import masked
 from . import models
 from .classes import moved_errors
 from .decoding import from_json
-from .remarks import log
-from .values import TAG, find_class, is_imported, name_of, to_json
+from .names import find_class, is_imported, name_of
+from .values import TAG, to_json
 
 
 def dump_error(error: BaseException) -> str | None:
@@ -95,7 +95,7 @@ def _encode_error(error: BaseException, depth: int, part_max: int) -> dict[str, 
         if isinstance(value, (list, tuple)) and value and all(isinstance(item, BaseException) for item in value):
             return {"errors": [_encode_error(item, depth - 1, part_max) for item in value]} if depth else None
         with suppress(Exception):
-            data = to_json(value, is_exact=True)
+            data = to_json(value)
             return {"value": data} if len(json_text(data)) <= part_max else None
         return None
 
@@ -147,10 +147,8 @@ def _class_named(name: str, stored: list[str]) -> type | None:
     # process can find.
     bases = [*filter(None, map(find_class, stored[1:]))] if name == stored[0] else []
     fitting = [cls for cls in moved if all(issubclass(cls, base) for base in bases)]
-    module, _, path = name.partition(":")
     if len(fitting) != 1:
         raise ValueError(f"the class `{name}` does not exist, and may have become `{name_of(moved[0])}`")
-    log([f"`{path}` is not in `{module}`, so the class in `{fitting[0].__module__}` takes its place"])
     return fitting[0]
 
 

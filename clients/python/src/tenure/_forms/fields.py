@@ -1,7 +1,6 @@
 """Converts the fields of requests and responses: bytes, results, durations and dates.
 
-A *document* is a JSON object in a response, and a *view* is the document that describes a task. A *shape* is a parsed
-type annotation, such as the return type of the task's function.
+A *document* is a JSON object in a response, and a *view* is the document that describes a task.
 """
 
 from __future__ import annotations
@@ -18,7 +17,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from .._base.text import printable
 from ..errors import Invalid, TaskFailed
 from .decoding import from_json
-from .shapes import ANY, Shape
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -52,7 +50,7 @@ def state_of(view: Mapping[str, Any]) -> str:
     return {"pending": "waiting", "assigned": "running"}.get(state, state)
 
 
-def result_of(view: Mapping[str, Any], shape: Shape = ANY) -> Any:
+def result_of(view: Mapping[str, Any]) -> Any:
     """Return the result of a task that has ended: its JSON value, or its text if it is no JSON."""
     output = decoded(view, "output")
     if view["state"] != "done":
@@ -61,23 +59,20 @@ def result_of(view: Mapping[str, Any], shape: Shape = ANY) -> Any:
     if warning := view.get("warning"):
         logging.getLogger("tenure").warning("%s: %s", view["id"], printable(warning))
     try:
-        return value_of(output, shape)
+        return value_of(output)
     except ValueError as error:
         raise Invalid(f"the result of {view['id']} cannot be read: {error}", code="invalid") from error
 
 
-def value_of(output: bytes, shape: Shape = ANY) -> Any:
-    """Return the JSON value of an output, or its text if it is no JSON. Raises :class:`ValueError` for a wrong type.
-
-    ``shape`` supplies the classes that have moved to another module.
-    """
+def value_of(output: bytes) -> Any:
+    """Return the JSON value of an output, or its text if it is no JSON. Raises :class:`ValueError` for a wrong type."""
     if not output:
         return None
     try:
         data = json.loads(output)
     except ValueError:
         return _text_or_bytes(output)
-    return from_json(data, output, shape)
+    return from_json(data, output)
 
 
 def _text_or_bytes(output: bytes) -> str | bytes:

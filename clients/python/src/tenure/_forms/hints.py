@@ -1,7 +1,6 @@
 """Evaluates annotations that are strings, as under ``from __future__ import annotations``.
 
-The package reads the annotations of task functions and of their classes, to check values and to restore the types that
-JSON loses.
+The package reads the annotations of task functions and of their classes, to check values and to convert plain JSON.
 
 ``typing.get_type_hints`` fails as a whole for a name that only a type checker imports, and in Python 3.9 for
 ``int | None``. Here, only the part that cannot be evaluated becomes ``Any``.
@@ -13,17 +12,15 @@ import ast
 import inspect
 import sys
 import types
-from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Callable
-from functools import lru_cache, partial
-from typing import Annotated, Any, ForwardRef, Literal, Union, get_args, get_origin
+from functools import partial
+from typing import Annotated, Any, ForwardRef, Literal, Union
 
 #: The global names of the module that contains an annotation.
 Scope = dict[str, Any]
 
 
-def evaluated(annotation: Any, scope: Scope, unresolved: list[ast.expr] | None = None) -> Any:
-    """Evaluate an annotation that may be a string or a forward reference. Failed parts go to ``unresolved``."""
+def evaluated(annotation: Any, scope: Scope) -> Any:
+    """Evaluate an annotation that may be a string or a forward reference."""
     if isinstance(annotation, ForwardRef):
         module = getattr(annotation, "__forward_module__", None)
         annotation, scope = annotation.__forward_arg__, _scope_of_module(module) if module else scope
@@ -31,7 +28,7 @@ def evaluated(annotation: Any, scope: Scope, unresolved: list[ast.expr] | None =
         return annotation
     try:
         node = ast.parse(annotation.strip(), mode="eval").body
-        return _value_of(node, scope, [] if unresolved is None else unresolved)
+        return _value_of(node, scope)
     except (SyntaxError, ValueError):
         return Any
 
@@ -48,45 +45,20 @@ def fields_of(cls: type) -> dict[str, tuple[Any, Scope]]:
     return {name: (it, scope_of(base)) for base in reversed(cls.__mro__) for name, it in _annotations(base).items()}
 
 
-def with_mapping_classes(cls: type, fields: dict[str, Any]) -> dict[str, Any]:
-    """Convert the received fields of an instance that have arrived as plain dictionaries, and return all fields.
-
-    For example, a field that is annotated as ``Counter[str]`` becomes a ``Counter`` again. See ``MAPPINGS``.
-    """
-    for name, build in _mapping_fields(cls).items():
-        if type(fields.get(name)) is dict:
-            fields[name] = build(fields[name])
-    return fields
-
-
-@lru_cache(maxsize=1024)
-def _mapping_fields(cls: type) -> dict[str, Callable[[Any], Any]]:
-    """Return a constructor for each field that is annotated with a class in ``MAPPINGS``, alone or with ``None``."""
-    found = {}
-    for name, field in fields_of(cls).items():
-        wanted = evaluated(*field)
-        members = [it for it in get_args(wanted) if it is not type(None)] if get_origin(wanted) in UNIONS else [wanted]
-        only = get_origin(members[0]) or members[0]
-        if len(members) == 1 and isinstance(only, type) and only in MAPPINGS:
-            found[name] = MAPPINGS[only]
-    return found
-
-
-def _value_of(node: ast.expr, scope: Scope, unresolved: list[ast.expr]) -> Any:
-    """Evaluate a part of an annotation. If that fails, add it to ``unresolved`` and return ``Any``."""
+def _value_of(node: ast.expr, scope: Scope) -> Any:
+    """Evaluate a part of an annotation. Returns ``Any`` if that fails."""
     try:
         # The only operator in an annotation is `|`.
         if isinstance(node, ast.BinOp):
-            return Union[_value_of(node.left, scope, unresolved), _value_of(node.right, scope, unresolved)]
+            return Union[_value_of(node.left, scope), _value_of(node.right, scope)]
         if isinstance(node, ast.Tuple):
-            return tuple(_value_of(item, scope, unresolved) for item in node.elts)
-        if isinstance(node, ast.Subscript) and (generic := _value_of(node.value, scope, unresolved)) is not Literal:
+            return tuple(_value_of(item, scope) for item in node.elts)
+        if isinstance(node, ast.Subscript) and (generic := _value_of(node.value, scope)) is not Literal:
             if generic is Annotated and isinstance(node.slice, ast.Tuple):
-                return _value_of(node.slice.elts[0], scope, unresolved)
-            return _subscripted(generic, _value_of(node.slice, scope, unresolved))
+                return _value_of(node.slice.elts[0], scope)
+            return _subscripted(generic, _value_of(node.slice, scope))
         return eval(compile(ast.Expression(node), "<annotation>", "eval"), scope)
     except Exception:
-        unresolved.append(node)
         return Any
 
 
@@ -111,10 +83,3 @@ def _scope_of_module(name: str) -> Scope:
 
 
 UNIONS = (Union, getattr(types, "UnionType", Union))
-
-#: The classes that travel as a plain dictionary, with their constructors. The factory of a `defaultdict` is lost.
-MAPPINGS: dict[type, Callable[[Any], Any]] = {
-    Counter: Counter,
-    OrderedDict: OrderedDict,
-    defaultdict: partial(defaultdict, None),
-}

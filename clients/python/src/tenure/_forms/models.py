@@ -5,10 +5,10 @@ sender uses the first of these three forms that can carry it:
 
 1. The values of all fields, which Tenure encodes like any other values. They are not validated again. The sender calls
    :func:`state_of`, and the receiver :func:`restored`.
-2. pydantic's JSON of the whole model, if Tenure cannot encode the type of a field, such as ``HttpUrl``. The receiver
-   validates it again (:func:`json_of` and :func:`parsed`).
-3. pydantic's JSON for only those fields, and values for the others, if the second form would change the model, for
-   example by excluding a field (:func:`split_state_of` and :func:`parsed_fields`).
+2. pydantic's JSON for the fields whose types Tenure cannot encode, such as ``HttpUrl``, and values for the others
+   (:func:`split_state` and :func:`parsed_fields`).
+3. pydantic's JSON of the whole model, if a field needs the model's own serializer. The receiver validates it again
+   (:func:`json_of` and :func:`parsed`).
 
 If even the third form changes a field, as it does a ``SecretStr``, the application must register the field's type.
 
@@ -71,21 +71,33 @@ def json_of(model: Any) -> str | None:
         return None
 
 
-def split_state_of(model: Any, encode: Callable[[Any], object]) -> tuple[dict[str, Any], dict[str, str]]:
+def split_state(
+    cls: type, state: dict[str, Any], encode: Callable[[Any], object]
+) -> tuple[dict[str, Any], dict[str, str]]:
     """Return the state of a model without the fields that ``encode`` refuses, and pydantic's JSON of those.
 
     Raises :class:`TypeError` for a field that has neither form.
     """
-    state, texts = state_of(model), {}
-    for name, value in fields_of(model).items():
+    texts = {}
+    for name, value in state["fields"].items():
         try:
             encode(value)
         except TypeError as error:
-            if (text := _json_of_field(type(model), name, value)) is None:
-                raise TypeError(f"in the field `{name}` of `{type(model).__name__}`, {error}") from None
+            if (text := _json_of_field(cls, name, value)) is None:
+                raise TypeError(f"in the field `{name}` of `{cls.__name__}`, {error}") from None
             texts[name] = text
-            del state["fields"][name]
-    return state, texts
+    return {**state, "fields": {name: it for name, it in state["fields"].items() if name not in texts}}, texts
+
+
+def parts_of(parts: Any) -> tuple[str, Any, list[Any]]:
+    """Return the class name and the state of a model, and the set fields that travel beside its JSON text."""
+    if not isinstance(parts, dict):
+        name, state = parts
+        return name, state, []
+    # The dictionary is `{name: None, text: set_fields}`.
+    # The key whose value is `None` sorts first, and that key is the name.
+    name, text = sorted(parts, key=lambda key: parts[key] is not None)
+    return name, text, parts[text]
 
 
 def field_names(cls: Any, sent: Sequence[str]) -> dict[str, str]:
@@ -105,7 +117,7 @@ def field_names(cls: Any, sent: Sequence[str]) -> dict[str, str]:
 
 
 def parsed_fields(cls: Any, texts: dict[str, str]) -> dict[str, Any]:
-    """Parse the JSON fields of :func:`split_state_of`. A field that the class lacks stays plain JSON."""
+    """Parse the JSON fields of :func:`split_state`. A field that the class lacks stays plain JSON."""
     return {
         name: with_stable_sets(_adapter(cls, name).validate_json(text))
         if name in cls.model_fields
@@ -114,7 +126,12 @@ def parsed_fields(cls: Any, texts: dict[str, str]) -> dict[str, Any]:
     }
 
 
-def validated_field(cls: Any, name: str, value: Any) -> Any:
+def validated_as(cls: Any, value: Any) -> Any:
+    """Return a value as a type that only pydantic knows, such as ``EmailStr``. Raises an error if it is invalid."""
+    return _type_adapter(cls).validate_python(value)
+
+
+def _validated_field(cls: Any, name: str, value: Any) -> Any:
     """Return a value as the type of a field, without its validators. The :class:`ValueError` does not quote it."""
     try:
         return _adapter(cls, name).validate_python(value)
@@ -161,7 +178,7 @@ def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[st
     for name, field in cls.model_fields.items():
         if name not in fields and _validates_default(field, cls.model_config):
             with suppress(ValueError):  # Only a validator of the model may understand the default.
-                vars(model)[name] = validated_field(cls, name, getattr(model, name))
+                vars(model)[name] = _validated_field(cls, name, getattr(model, name))
     if model.__pydantic_private__ is not None:
         model.__pydantic_private__.update(private or {})
     _mark_as_set(model, given)  # A subclass may override `model_construct`, and ignore `_fields_set`.
@@ -183,7 +200,7 @@ def default_of(cls: Any, name: str, others: dict[str, Any]) -> Any:
     value = field.get_default(call_default_factory=True, **data)
     if _validates_default(field, getattr(cls, "__pydantic_config__", {})):
         with suppress(ValueError):  # Only a validator of the class may understand the default.
-            return validated_field(cls, name, value)
+            return _validated_field(cls, name, value)
     return value
 
 
@@ -227,6 +244,11 @@ def _json_of_field(cls: Any, name: str, value: Any) -> str | None:
         if copy == value and set_fields_of(copy) == set_fields_of(value):
             return text
     return None
+
+
+@lru_cache(maxsize=1024)
+def _type_adapter(cls: Any) -> Any:
+    return sys.modules["pydantic"].TypeAdapter(cls)
 
 
 @lru_cache(maxsize=1024)

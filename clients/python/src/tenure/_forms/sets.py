@@ -14,7 +14,7 @@ from numbers import Number
 from typing import Any
 from uuid import UUID
 
-#: The sort key for members other than strings. :mod:`.values` sets it, because it imports this module.
+#: The sort key for members other than strings. :mod:`.released` sets it, because it imports this module.
 _text_of: Callable[[Any], str]
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from .._forms.marks import Input
-from ..tasks import Call, TaskFunction
+from ..tasks import TaskFunction
 
 
 class ForeignTask(Protocol):
@@ -21,8 +20,6 @@ class Adapted(NamedTuple):
 
     function: TaskFunction[Any, Any]
     options: Mapping[str, Any]
-    #: Returns the input for a call.
-    write: Callable[[Call[Any]], Input]
 
 
 def adapt(value: object) -> Adapted | None:

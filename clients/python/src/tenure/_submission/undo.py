@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
-from .._forms.marks import MARK
 from ..errors import Mistake
 from ..tasks import Call
 from .describe import describe, sent_fields
@@ -30,11 +29,7 @@ def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType
 
 def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:
     """Send the undo task of an attempt."""
-    new = describe_undo(call, options)
-    # A call without arguments is sent with an empty input.
-    if new["payload_text"].lstrip() in ("null", f"null{MARK}"):
-        new["payload_text"] = ""
-    send({"task": new})
+    send({"task": describe_undo(call, options)})
 
 
 #: The beginnings of the fields that an undo task cannot have.

@@ -46,7 +46,7 @@ from .._attempt.state import Assignment, state_of
 from .._base.clock import now
 from .._fork import process
 from .._forms.fields import date_of, encoded
-from .._forms.header import header_in
+from .._forms.released.inputs import header_in
 from .._forms.values import dumps
 from .._http import Transport
 from .._http.find import Place

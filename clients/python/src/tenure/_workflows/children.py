@@ -33,7 +33,7 @@ from .._forms.fields import check_options, decoded, result_of
 from .._submission.functions import function_of
 from ..errors import Mistake, TaskFailed
 from ..steps.errors import ChildFailed, Suspended
-from ..tasks import Call, Shorthand
+from ..tasks import Call
 from .inputs import in_fixed_order, places_of
 from .records import ANNOTATION, NewChild, Record, Store, as_type, checked, has_ended, reading
 
@@ -157,7 +157,7 @@ def _calls_of(kind: Any, inputs: Any) -> list[Call[Any]]:
         raise TypeError(
             f"`map` takes a function and a list of inputs, or a list of calls, not `{type(items).__name__}`"
         )
-    return [checked(item, "a child") if inputs is None else Shorthand.of(kind, [item]) for item in items]
+    return [checked(item, "a child") if inputs is None else Call(kind, [item]) for item in items]
 
 
 def _child_outcome(name: str, view: Child, kind: object) -> Any:
@@ -168,7 +168,7 @@ def _child_outcome(name: str, view: Child, kind: object) -> Any:
     # `reading` pauses the task if the result cannot be decoded, and `as_type` if it does not fit the annotation.
     try:
         with reading(name, subject):
-            value = result_of(view, function._parameters.result.shape) if function else result_of(view)
+            value = result_of(view)
     except TaskFailed as failure:
         return ChildFailed(failure, step=name)
     if function:

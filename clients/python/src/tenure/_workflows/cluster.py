@@ -27,7 +27,7 @@ from typing import Any
 from .._attempt.state import state_of
 from .._base.backoff import next_pause
 from .._forms.fields import decoded
-from .._forms.header import HEADER, own_headers
+from .._forms.released.inputs import HEADER, own_headers
 from .._http import Transport, escape, is_transient, with_query
 from .._submission.undo import describe_undo
 from ..attempts import Attempt

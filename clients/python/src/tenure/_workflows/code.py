@@ -28,11 +28,10 @@ from typing import Any, Optional
 
 from .._attempt.state import state_of
 from .._attempt.steps import RunningStep
-from .._base.text import json_text
 from .._fork import ending_children
 from .._forms.arguments import Parameters
 from .._forms.fields import value_of
-from .._forms.values import to_json
+from .._forms.values import dumps
 from ..attempts import Attempt
 from ..errors import Mistake
 from ..steps._mistakes import warn
@@ -178,7 +177,7 @@ def is_wrong_call(code: partial[Any], error: Exception) -> bool:
 def _output_of(name: str, value: Any) -> str:
     """Return the value of a step as the JSON text to store. Raises :class:`Mistake` if it cannot be stored."""
     try:
-        output = "" if value is None else json_text(to_json(value, is_exact=True))
+        output = "" if value is None else dumps(value)
         # Decode the value once, to make sure that later attempts can read it.
         value_of(output.encode())
     except Exception as error:

@@ -14,7 +14,6 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from .._forms.fields import decoded, millis, moment, value_of
-from .._forms.results import retyped, shape_of
 from ..errors import Mistake
 from ..steps.errors import Suspended
 from .records import Record, as_type, check_name, has_ended, reading
@@ -66,8 +65,8 @@ def signal_value(record: Record, wanted: Any) -> Any:
     subject, remedy = f"the signal `{signal}`", f"replace it with `tenure task signal TASK {signal} VALUE`"
     # `reading` pauses the task if the value cannot be decoded, and `as_type` does so if it has the wrong type.
     with reading(name, subject, remedy):
-        value = value_of(decoded(record, "output"), shape_of(wanted))
-    return as_type(name, subject, retyped(value, wanted), wanted, "its `type`", remedy)
+        value = value_of(decoded(record, "output"))
+    return as_type(name, subject, value, wanted, "its `type`", remedy)
 
 
 #: The maximum number of sources of a wait.

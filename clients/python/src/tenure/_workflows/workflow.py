@@ -45,8 +45,6 @@ from .._calls.options import TaskOptions
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
 from .._forms.fields import check_options, decoded, value_of
-from .._forms.header import with_header
-from .._forms.results import shape_of
 from .._forms.values import dumps
 from .._submission.describe import resolve
 from ..attempts import Attempt
@@ -495,7 +493,7 @@ class Workflow:
 
             # Encode the arguments as a submission would. The worker sends them when it reports the ending.
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
-            headers = with_header(self._attempt.headers, new)
+            headers = dict(self._attempt.headers)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
     def blame_for(self, error: BaseException) -> None:
@@ -612,7 +610,7 @@ def _step_value(record: Record, function: object, raised: Exception | None) -> A
     remedy = f"replace it with `tenure task resume TASK --step {name} --value VALUE`"
     wanted = returned_by(function)
     with reading(name, subject, remedy):
-        value = value_of(decoded(record, "output"), shape_of(wanted))
+        value = value_of(decoded(record, "output"))
     return as_type(name, subject, value, wanted, ANNOTATION, remedy)
 
 

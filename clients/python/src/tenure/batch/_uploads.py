@@ -20,10 +20,10 @@ from typing import Any, TypedDict
 from .._base.text import json_text
 from .._calls.options import TaskOptions
 from .._forms.fields import decoded, millis
-from .._forms.released import is_same_call
-from .._forms.values import with_sorted_sets
+from .._forms.identity import same_call
+from .._forms.released.inputs import header_in
 from .._submission.describe import describe, describe_hook, sent_fields
-from ..tasks import Call, Shorthand, TaskFunction
+from ..tasks import Call, TaskFunction
 from .hooks import OnFailure
 
 #: The description of a new task.
@@ -102,20 +102,20 @@ def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
     for item in items:
         if inputs is None and not isinstance(item, Call):
             raise TypeError(f"{_USAGE}, not a list of `{type(item).__name__}` alone")
-        yield item if inputs is None else Shorthand.of(kind, [item])
+        yield item if inputs is None else Call(kind, [item])
 
 
 def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[str, Any]) -> NewTask:
     """Return the description of a task of a job. The cluster compares its input byte by byte."""
     new = describe(call, nodes, options, "job")
     new.pop("keep_ms", None)  # Its record stays as long as the job.
-    return {**new, "payload_text": with_sorted_sets(new["payload_text"])}
+    return new
 
 
 def as_stored(task: NewTask, member: Mapping[str, Any], function: TaskFunction[Any, Any] | None) -> NewTask:
     """Return a task with the input of a job's ``member`` if that is another encoding of it, and otherwise unchanged."""
-    stored = decoded(member, "input")
-    is_same = is_same_call(stored, task["payload_text"], function._parameters if function else None)
+    stored, header = decoded(member, "input"), header_in(member.get("headers") or {}, task["kind"])
+    is_same = same_call(stored, header, task["payload_text"], function._parameters if function else None)
     return {**task, "payload_text": stored.decode()} if is_same else task
 
 

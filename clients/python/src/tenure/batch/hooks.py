@@ -9,12 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypedDict, Union
 
-from .._submission.foreign import ForeignTask, adapt
+from .._submission.foreign import ForeignTask
 from .._submission.on_failure import Hook as Hook
-from ..tasks import TaskFunction, flattened, task_of
+from ..tasks import TaskFunction
 
-#: The type of ``on_failure=``: a hook, or only its function. Neither has a JSON form, so such a value cannot be meant
-#: for a parameter of the task that is also called ``on_failure``.
+#: The type of ``on_failure=``: a hook, or only its function.
 OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 
 
@@ -52,22 +51,6 @@ class Failure(_FailedTask):
     #: The number of failed tasks, and of all tasks.
     failed: int
     total: int
-
-
-def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
-    """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the function.
-
-    ``kind`` is what the user submits, such as a task function. If that function has a parameter called ``on_failure``,
-    a value that is not a hook is meant for the parameter, and stays in ``kwargs``.
-    """
-    value = kwargs.get("on_failure")
-    # `flattened` unwraps a `functools.partial`. `task_of` returns `None` for anything but a task function.
-    function = task_of(flattened(kind, (), {})[0])
-    # `adapt` recognises the tasks of other frameworks.
-    is_hook = isinstance(value, Hook) or task_of(value) or adapt(value)
-    if not is_hook and function and function._parameters.takes_name("on_failure"):
-        return None
-    return kwargs.pop("on_failure", None)
 
 
 def hook_of(view: Mapping[str, Any]) -> str | None:

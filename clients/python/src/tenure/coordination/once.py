@@ -8,12 +8,11 @@ the once, and gets a ``Guard`` as for a lock. It then does the work, and *settle
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from datetime import timedelta
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, TypeVar
 
+from .._forms.annotations import fitted, returned_by
 from .._forms.fields import decoded, value_of
-from .._forms.results import retyped
 from .._forms.values import dumps
 from .._http.threads import Pool, in_own_thread
 from ..errors import Invalid, NotFound, TenureError
@@ -126,11 +125,11 @@ def _record_outcome(guard: Guard, value: object) -> bytes:
 
 def _typed_outcome(outcome: bytes, work: Callable[[], object]) -> Any:
     """Return an outcome with the annotated types. The caller that has run the work gets the same as all others."""
-    wanted: Any = Any
-    with suppress(NameError, TypeError):
-        # `func` unwraps a `functools.partial`.
-        wanted = get_type_hints(getattr(work, "func", work)).get("return", Any)
-    return retyped(value_of(outcome), wanted)
+    try:
+        return fitted(value_of(outcome), returned_by(work))
+    except ValueError as error:
+        hint = "correct the annotation, or read the plain value with outcome()"
+        raise Invalid(f"the recorded outcome does not fit the work: {error}", code="invalid", hint=hint) from error
 
 
 def _release(found: bytes | Guard) -> None:

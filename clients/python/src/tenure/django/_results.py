@@ -16,27 +16,25 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from functools import cache, partial
+from functools import cache
 from typing import Any, TypedDict, cast
 
 from django.conf import settings
 from django.utils import timezone
 
 from .._forms.arguments import Parameters
-from .._forms.claims import Claims
 from .._forms.fields import date_of, decoded, result_of
-from .._forms.remarks import log
-from .._forms.values import Exact
+from ..errors import Invalid
 from ._interfaces import Interface, interface_of
 
 
 class _OptionalKeys(TypedDict, total=False):
-    #: True if the arguments do not fit even the code of the caller, so that no deployment will help.
-    is_mistaken: bool
-    #: The caller's statements about which arguments match their annotations (see ``_forms/claims.py``).
-    claims: Claims
-    #: The checksum of the arguments to which the claims apply. An operator may edit the arguments.
-    checksum: str
+    #: The function's positional parameters, if ``args`` has any arguments (see ``_forms/arguments.py``).
+    names: list[str]
+    #: The arguments in ``kwargs`` that the caller has passed by position, in their order.
+    positional: list[str]
+    #: The claims of release 0.11.0 (see ``_forms/released/inputs.py``).
+    claims: dict[str, Any]
 
 
 class Envelope(_OptionalKeys):
@@ -52,13 +50,12 @@ class Envelope(_OptionalKeys):
     enqueued_at: str | None
 
 
-def envelope_of(task: Any, id: str, args: Any, kwargs: Any) -> Envelope:
-    """Return the input for a call of a task."""
-    plain = interface_of(task).plain
+def envelope_of(task: Any, id: str) -> Envelope:
+    """Return the input for a call of a task, without its arguments."""
     return Envelope(
         id=id,
-        args=plain(args),
-        kwargs=plain(kwargs),
+        args=[],
+        kwargs={},
         backend=task.backend,
         queue_name=task.queue_name,
         priority=int(task.priority),
@@ -74,7 +71,7 @@ def envelope_in(args: Sequence[Any]) -> Envelope | None:
 
 
 def without_arguments(envelope: Envelope) -> dict[str, Any]:
-    """Return the envelope for an output. It lacks the claims, too, since they name the enum members in the call."""
+    """Return the envelope for an output."""
     facts = {name: value for name, value in envelope.items() if name in Envelope.__required_keys__}
     return {**facts, "args": [], "kwargs": {}}
 
@@ -82,14 +79,21 @@ def without_arguments(envelope: Envelope) -> dict[str, Any]:
 def split_output(output: Any) -> tuple[Envelope | None, Any]:
     """Return the envelope of an output, if it has one, and the return value."""
     envelope = envelope_in([output.get("envelope")]) if isinstance(output, dict) else None
-    value = output["value"] if envelope else output
-    # `Exact` wraps a value whose tuples, enums and keys keep their types in the encoding.
-    return envelope, value.value if isinstance(value, Exact) else value
+    return envelope, output["value"] if envelope else output
+
+
+def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:
+    """Return the arguments as the caller has passed them, given the decoded arguments of an input."""
+    if (envelope := envelope_in(args)) is None:
+        return args, kwargs
+    named = dict(envelope["kwargs"])
+    positional = [named.pop(name) for name in envelope.get("positional", ()) if name in named]
+    return (*envelope["args"], *positional), named
 
 
 def new_result(task: Any, envelope: Envelope) -> Any:
     """Return the result of a call that has had no attempt. It has its own copy of the arguments."""
-    interface = interface_of(task)
+    interface, (args, kwargs) = interface_of(task), bare_call([envelope], {})
     return interface.Result(
         task=task.using(
             backend=envelope["backend"],
@@ -103,8 +107,8 @@ def new_result(task: Any, envelope: Envelope) -> Any:
         started_at=None,
         last_attempted_at=None,
         finished_at=None,
-        args=interface.plain(envelope["args"]),
-        kwargs=interface.plain(envelope["kwargs"]),
+        args=interface.plain([*args]),
+        kwargs=interface.plain(kwargs),
         backend=envelope["backend"],
         errors=[],
         worker_ids=[],
@@ -133,7 +137,7 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
         # Django counts the attempts by this list.
         worker_ids=[""] * unlisted_attempts + workers,
         errors=_errors(interface, view),
-        _return_value=return_value(task, split_output(result_of(view))[1]) if view["state"] == "done" else None,
+        _return_value=_return_value(task, split_output(result_of(view))[1]) if view["state"] == "done" else None,
     )
     return result
 
@@ -145,16 +149,15 @@ def parameters_of(task: Any) -> Parameters:
 
 @cache
 def _parameters_of(function: Any, takes_context: bool) -> Parameters:
-    return Parameters(partial(function, None) if takes_context else function)
+    return Parameters(function, takes_context=takes_context)
 
 
-def return_value(task: Any, value: Any) -> Any:
-    """Convert a value to the function's return annotation. A value that does not fit is returned with a warning."""
+def _return_value(task: Any, value: Any) -> Any:
+    """Convert a value to the function's return annotation. Raises :class:`Invalid` if it does not fit."""
     try:
-        return parameters_of(task).result.received(value, [])
+        return parameters_of(task).result.fitted(value)
     except ValueError as error:
-        log([str(error)])
-        return value
+        raise Invalid(str(error), code="invalid", hint="correct the annotation") from error
 
 
 def update(result: Any, **fields: Any) -> None:

@@ -42,21 +42,19 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from .._attempt.state import state_of
 from .._base.decorators import is_same_code
 from .._calls.results import output_of
-from .._forms.claims import Claims
-from .._forms.values import Exact
 from .._submission.foreign import Adapted
 from ..attempts import Attempt, Settling, current
 from ..errors import Fatal, Mistake
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
-from ._inputs import Inputs, bare_call, bare_input, misfit, received_arguments, sent_arguments, sent_result
+from ._inputs import Inputs, allowed, received_arguments, with_arguments
 from ._interfaces import INTERFACES, interface_of
 from ._results import (
     Envelope,
+    bare_call,
     envelope_in,
     envelope_of,
     new_result,
-    return_value,
     split_output,
     update,
     without_arguments,
@@ -150,7 +148,7 @@ def adapt(task: Any) -> Adapted | None:
     declare(task)
     refuse_replaced(task)
     function = function_of(task.module_path)
-    return Adapted(function, {**function._options(), **options_of(task)}, bare_input)
+    return Adapted(function, {**function._options(), **options_of(task)})
 
 
 def _with_imported_hook(options: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -170,7 +168,7 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
         try:
             # If a step has ended the attempt, `Settling` raises that, even if the task's function has caught it.
             with Settling(current()):
-                value = _sendable(task, sent_result, _call(result, *arguments))
+                value = _sendable(task, allowed, _call(result, *arguments))
                 # `_accept` has made up an envelope for bare arguments. The output repeats only one that was sent.
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
@@ -189,7 +187,7 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
             with Settling(current()):
                 # This awaits the function, and then any steps that still run beside it.
                 returned = await state_of(current()).steps.run_async(_call(result, *arguments))
-                value = _sendable(task, sent_result, returned)
+                value = _sendable(task, allowed, returned)
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -219,33 +217,18 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
     # Error messages then begin with the full path of the exception class, which Django needs.
     state_of(attempt).qualifies_errors = True
 
-    # Django's result needs an envelope, so one is made up for bare arguments.
+    # Django's result needs an envelope, so one is made up for bare arguments, which are checked already.
     if envelope is None:
-        return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, None, is_from_code=False)
+        return {**envelope_of(task, attempt.task), "args": [*args], "kwargs": {**kwargs}}, (args, kwargs)
 
-    # `misfit` says why the arguments do not fit the function's parameters, for example after a deployment.
-    if reason := misfit(task, envelope["args"], envelope["kwargs"]):
-        error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
-        # This raises `Suspended` if the task may pause. Otherwise it returns, and the attempt fails with this input.
-        pause_for_input(attempt, error, is_from_code=not envelope.get("is_mistaken"))
     # Override `restart` for this attempt, so that the new arguments keep the envelope.
     vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
-    return envelope, _received(task, envelope["args"], envelope["kwargs"], envelope.get("claims"), is_from_code=True)
-
-
-def _received(
-    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None, *, is_from_code: bool
-) -> tuple[Any, Any]:
-    """Return the arguments as annotated. If one is invalid, the task pauses or fails.
-
-    ``claims`` lists the arguments that did not match the caller's own annotations either. ``is_from_code`` is true if a
-    call in Python has written the input. The task may then pause, because a worker with matching code may come later.
-    """
     try:
-        return received_arguments(task, args, kwargs, claims)
+        return envelope, received_arguments(task, envelope)
     except ValueError as cause:
         error = Fatal(f"the input does not fit `{task.module_path}`: {cause}")
-        pause_for_input(current(), error, is_from_code=is_from_code)
+        # This raises `Suspended` if the task may pause until a worker with matching code comes.
+        pause_for_input(attempt, error, is_from_code=True)
         raise error from None
 
 
@@ -267,12 +250,11 @@ def _call(result: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
 
 def _restart(attempt: Attempt, task: Any, envelope: Envelope, /, *args: Any, **kwargs: Any) -> NoReturn:
     """Begin anew with other arguments in the same envelope."""
-    sent_args, sent_kwargs, claims = _sendable(task, sent_arguments, args, kwargs)
-    Attempt.restart(attempt, {**envelope, "args": sent_args, "kwargs": sent_kwargs, "claims": claims})
+    Attempt.restart(attempt, _sendable(task, with_arguments, envelope, args, kwargs))
 
 
 def _sendable(task: Any, prepare: Callable[..., Any], *values: Any) -> Any:
-    """Return ``prepare(task, *values)``, which converts the values into a form that can be encoded.
+    """Return ``prepare(task, *values)``, which checks that the values can be sent.
 
     If that fails in a task with steps, the error becomes a ``Mistake``, so that the task pauses instead of failing.
     """
@@ -291,10 +273,7 @@ def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     return output
 
 
-def _succeed(result: Any, sent: Any) -> None:
-    """Report a success to Django. ``sent`` is the return value as it was prepared for encoding."""
-    # `Exact` wraps a value whose tuples, enums and keys keep their types in the encoding.
-    value = return_value(result.task, sent.value if isinstance(sent, Exact) else sent)
+def _succeed(result: Any, value: Any) -> None:
     update(result, status=interface_of(result.task).SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
     announce("task_finished", result)
 

@@ -15,7 +15,6 @@ them. In *immediate* mode, tasks run in the calling thread without a cluster.
 
 from __future__ import annotations
 
-import logging
 import re
 import uuid
 from collections import deque
@@ -33,7 +32,7 @@ from ..errors import Fatal, NotFound, TenureError
 from ..tasks import Call
 from ._commit import on_commit
 from ._defaults import RUNNER
-from ._inputs import misfit, sent_arguments
+from ._inputs import with_arguments
 from ._interfaces import INTERFACES, Interface, interface_of
 from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, stored_result, update
 from ._settings import configured
@@ -81,16 +80,8 @@ class TenureBackend(_Base):
         refuse_replaced(task)
 
         # Build the envelope and the result.
-        envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
-        # Arguments that do not fit the function are only logged here. The flag tells the worker that they did not even
-        # fit the caller's code, so that no deployment will help.
-        if reason := misfit(task, args, kwargs):
-            logging.getLogger("tenure").warning("the arguments do not fit `%s`: %s", task.module_path, reason)
-            envelope["is_mistaken"] = True
+        envelope = with_arguments(task, envelope_of(task, uuid.uuid4().hex), args, kwargs)
         result = new_result(task, envelope)
-        if not reason:
-            # The claims tell the worker which arguments match their annotations in the caller's version of the code.
-            envelope["args"], envelope["kwargs"], envelope["claims"] = sent_arguments(task, args, kwargs)
 
         # Prepare the submission now, so that its errors are raised here, and not after the commit.
         call = function_of(task.module_path).with_args(envelope)
@@ -151,7 +142,7 @@ class TenureBackend(_Base):
         view = client().task(view["id"]).status()
         envelope = split_output(result_of(view))[0] if payload is None else _envelope(path, payload)
         # `tenure task resume` can replace the input or the output with a bare one.
-        return stored_result(DECLARED[path], envelope or envelope_of(DECLARED[path], result_id, [], {}), view)
+        return stored_result(DECLARED[path], envelope or envelope_of(DECLARED[path], result_id), view)
 
     def save_metadata(self, result_id: str, metadata: Mapping[str, Any]) -> None:
         """Raise an error: metadata, a feature of django-tasks 0.11 only, is not supported."""

@@ -71,7 +71,7 @@ class WithoutCluster(TestCase):
             submit_on_commit(tasks.note.with_args(2))
             self.assertEqual(tasks.seen, [])
         self.assertEqual(tasks.seen, [1, 2])
-        self.assertEqual(tasks.echo.get_result(done.id).return_value, [[1], {}])
+        self.assertEqual(tasks.echo.get_result(done.id).return_value, [(1,), {}])
         self.assertIs(failed.errors[0].exception_class, ZeroDivisionError)
 
     def test_a_workflow_gets_its_signals_and_does_not_sleep(self):
@@ -117,10 +117,8 @@ class WithoutCluster(TestCase):
         with override_settings(TENURE={"OPTIONS": {"*": {"on_failure": "shop.tasks.missing"}}}):
             self.assertEqual([one.id for one in checks.run_checks()], ["tenure.W002"])
 
-    def test_arguments_that_do_not_fit_get_a_warning(self):
-        with self.assertLogs("tenure", "WARNING") as logs:
-            tasks.divide.enqueue(2, 1, typo=1)
-        self.assertIn("typo", logs.output[0])
+    def test_arguments_that_do_not_fit_are_refused(self):
+        self.assertRaisesRegex(TypeError, "typo", tasks.divide.enqueue, 2, 1, typo=1)
 
     @override_settings(TENURE={"OPTIONS": {"*": {"on_failure": "shop.tasks.echo"}}})
     def test_a_failure_hook_runs(self):
@@ -202,9 +200,9 @@ class WithCluster(TransactionTestCase):
     def test_a_result_has_its_task_and_its_dates(self):
         start, kwargs = timezone.now() + timedelta(seconds=0.2), {"key": {"$tenure": "call"}, "id": "ü"}
         task = tasks.echo.using(priority=-100, queue_name="mail", run_after=start)
-        result = tasks.echo.get_result(finished(task.enqueue((1, 2), **kwargs)).id)
+        result = tasks.echo.get_result(finished(task.enqueue([1, 2], **kwargs)).id)
         self.assertEqual((result.task, result.args, result.kwargs), (task, [], {}))
-        self.assertEqual((result.return_value, result.attempts, result.errors), ([[[1, 2]], kwargs], 1, []))
+        self.assertEqual((result.return_value, result.attempts, result.errors), ([([1, 2],), kwargs], 1, []))
         self.assertTrue(result.enqueued_at < result.started_at == result.last_attempted_at <= result.finished_at)
         with override_settings(USE_TZ=False):
             self.assertIsNone(tasks.echo.get_result(result.id).finished_at.tzinfo)
@@ -315,14 +313,14 @@ class WithCluster(TransactionTestCase):
             self.assertEqual(finished(tasks.lose_async_connection.enqueue()).errors, [])
 
     def test_an_input_cannot_name_code(self):
-        task = self.cluster.submit("team/shop.tasks.echo", {"func": "os.getpid"})
-        self.assertEqual(task.result(60), [[{"func": "os.getpid"}], {}])
+        task = self.cluster.submit("team/shop.tasks.receive", {"func": "os.getpid"})
+        self.assertEqual(task.result(60), {"func": "os.getpid"})
 
     def test_a_schedule_takes_a_task_or_its_kind(self):
         for task in (tasks.divide, "team/shop.tasks.divide"):
             self.cluster.schedule("half", task, 6, 2, every=3600)
             self.assertEqual(self.cluster.schedules.run("half").result(60), 3)
-        self.assertRaisesRegex(TypeError, "do not fit", self.cluster.schedule, "half", tasks.divide, every=3600)
+        self.assertRaisesRegex(TypeError, "missing a required", self.cluster.schedule, "half", tasks.divide, every=3600)
 
     def test_a_client_submits_a_task_with_its_options(self):
         call = tenure.Call(tasks.decline.using(priority=7, queue_name="mail"), kwargs={"attempts": 1})
@@ -331,7 +329,7 @@ class WithCluster(TransactionTestCase):
         self.assertEqual((new["priority"], new["needs"]), (7, {"queue.mail": "yes"}))
 
     def test_an_argument_of_newer_code_pauses_the_task(self):
-        with mock.patch("tenure.django.backend.misfit", return_value=None):
+        with mock.patch("tenure._forms.arguments.Parameters.check"):
             result = tasks.divide.enqueue(6, 3, digits=2)
         task = tenure.django.task_of(result)
         until(lambda: "does not fit" in str(task.status()))
@@ -341,12 +339,12 @@ class WithCluster(TransactionTestCase):
         self.assertEqual((finished(result).return_value, result.attempts), (2, 1))
 
     def test_a_paused_task_takes_named_arguments_and_outlasts_wrong_ones(self):
-        with mock.patch("tenure.django.backend.misfit", return_value=None):
+        with mock.patch("tenure._forms.arguments.Parameters.check"):
             result = tasks.report.enqueue()
         task = tenure.django.task_of(result)
         for input in ({"error": 1, "typo": 3}, {"restarts": 0}, {"restarts": 0, "error": 2}):
             until(lambda: (status := task.status()).get("pause") or status["is_final"])
-            task.resume(input=input)
+            task.resume(input=tenure.Call(tasks.report.module_path, kwargs=input))
         self.assertEqual(finished(result).return_value, 2)
 
     def test_an_object_from_a_call_a_restart_or_a_failure_stays_one_argument(self):
@@ -358,12 +356,12 @@ class WithCluster(TransactionTestCase):
         event = {"event": "paid", "id": 7}
         for kind in ("team/shop.tasks.receive", "team/shop.tasks.receive_in_context"):
             self.assertEqual(self.cluster.submit(kind, event).result(60), event)
-            self.assertEqual(self.cluster.submit(kind, {"event": "paid"}).result(60), "paid")
+            self.assertRaisesRegex(tenure.TaskFailed, "could mean", self.cluster.submit(kind, {"event": 1}).result, 60)
 
     @override_settings(TIME_ZONE="Asia/Tokyo")
     def test_a_schedule_has_the_time_zone_of_the_project(self):
         for tz, zone in ((None, "Asia/Tokyo"), ("UTC", "UTC")):
-            self.assertEqual(self.cluster.schedule("yearly", tasks.echo, cron="0 2 1 1 *", tz=tz).tz, zone)
+            self.assertEqual(self.cluster.schedule("yearly", tasks.approve, cron="0 2 1 1 *", tz=tz).tz, zone)
 
     def test_a_failure_hook_is_a_task_or_its_path(self):
         for hook in (tasks.echo, "shop.tasks.echo"):
@@ -381,7 +379,6 @@ class WithCluster(TransactionTestCase):
         self.assertRaises(tenure.Conflict, self.cluster.result, id, of=tasks.echo)
 
     def test_an_argument_that_no_code_takes_fails_the_task(self):
-        self.assertIs(finished(tasks.divide.enqueue(6)).errors[0].exception_class, TypeError)
         task = self.cluster.submit("team/shop.tasks.divide", 6)
         self.assertRaisesRegex(tenure.TaskFailed, "does not fit", task.result, 60)
 

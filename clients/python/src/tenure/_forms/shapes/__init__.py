@@ -1,12 +1,10 @@
-"""Shapes: parsed annotations that restore the types which a value loses as JSON.
+"""Shapes: parsed annotations, which check a value and convert the plain JSON of other languages.
 
-Every language must be able to read inputs and results, so tuples are sent as lists, keys as strings, and enums of
-strings or numbers as plain values. For example, ``{1: (2, 3)}`` arrives as ``{"1": [2, 3]}``, and the shape of
-``dict[int, tuple[int, int]]`` turns that back into the original. A shape also builds the classes that another language
-can only send as plain JSON. The sender applies the same shape to its value, to learn what the receiver will get.
+For example, the shape of ``dict[int, date]`` accepts ``{1: date(2026, 1, 2)}`` as it is, converts
+``{"1": "2026-01-02"}`` to that value, and refuses ``{1: 2}``.
 """
 
-from .base import ANY, NONE, Notes, Shape
+from .base import ANY, NONE, Shape
 from .reader import Reader
 
-__all__ = ["ANY", "NONE", "Notes", "Reader", "Shape"]
+__all__ = ["ANY", "NONE", "Reader", "Shape"]

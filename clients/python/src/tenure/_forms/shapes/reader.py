@@ -4,17 +4,12 @@ For example, ``list[tuple[int, date]]`` becomes a ``Homogeneous`` list of a ``Fi
 ``Instance`` of ``int`` and a ``Parsed`` date. An annotation that is not understood becomes ``ANY``, which accepts all
 values.
 
-A *shape* is a parsed annotation that restores the types of a decoded value (:mod:`.base`). For example, JSON has no
-tuples, so the shape of ``tuple[int, int]`` turns the list ``[1, 2]`` back into a tuple. A ``Scope`` is the namespace in
-which the names in a string annotation are looked up.
-
 ``shape_of`` is the entry point. ``_read`` handles the constructs of ``typing``, ``_class_shape`` the generic
 containers, and ``_plain_class_shape`` all other classes.
 """
 
 from __future__ import annotations
 
-import ast
 import dataclasses
 import inspect
 import sys
@@ -27,11 +22,11 @@ from typing import Annotated, Any, ForwardRef, Literal, get_args, get_origin
 from uuid import UUID
 
 from .. import models
-from ..hints import MAPPINGS, UNIONS, Scope, evaluated, fields_of, scope_of
-from ..values import is_named_tuple
+from ..codecs import is_named_tuple
+from ..hints import UNIONS, Scope, evaluated, fields_of, scope_of
 from .base import ANY, NONE, Deferred, OneOf, Shape
-from .classes import PARSERS, Dataclass, EnumMember, Instance, LiteralValues, Model, Parsed, Subclass
-from .containers import Dictionary, FixedTuple, Homogeneous, TypedDictionary
+from .classes import PARSERS, Dataclass, EnumMember, Instance, Literals, Model, NamedTuple, Parsed, Subclass, Validated
+from .containers import MAPPINGS, Dictionary, FixedTuple, Homogeneous, TypedDictionary
 
 
 class Reader:
@@ -42,8 +37,8 @@ class Reader:
         #: class or alias itself, or the scope of a string. Each entry also holds the owner, so that its ``id`` is not
         #: reused.
         self._cache: dict[tuple[Any, int], tuple[Shape, Any]] = {}
-        #: The parts of annotations that this process cannot evaluate. Another process with the same code might.
-        self.unresolved: list[ast.expr] = []
+        #: The classes that the annotations name, without those in the fields of models.
+        self.classes: set[type] = set()
 
     def shape_of(self, annotation: Any, scope: Scope) -> Shape:
         """Return the shape of an annotation."""
@@ -55,20 +50,18 @@ class Reader:
     def _read(self, annotation: Any, scope: Scope) -> Shape:
         origin, arguments = get_origin(annotation), get_args(annotation)
         if origin in UNIONS:
-            return OneOf([self.shape_of(argument, scope) for argument in arguments])
+            members = [self.shape_of(argument, scope) for argument in arguments]
+            return ANY if ANY in members else OneOf(members)
         if origin is Literal:
-            # The values are grouped by their class, so `Literal[1, 2, "a"]` has two alternatives.
-            classes = dict.fromkeys(map(type, arguments))
-            return OneOf([LiteralValues([it for it in arguments if type(it) is cls]) for cls in classes])
+            self.classes.update(map(type, arguments))
+            return Literals(arguments)
         if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
             return self.shape_of(arguments[0], scope)
         if origin in (abc.Awaitable, abc.Coroutine):
             return self.shape_of(arguments[-1], scope)
         if isinstance(annotation, (str, ForwardRef)):
             text = annotation if isinstance(annotation, str) else annotation.__forward_arg__
-            return self._cached(
-                text, scope, lambda: self.shape_of(evaluated(annotation, scope, self.unresolved), scope)
-            )
+            return self._cached(text, scope, lambda: self.shape_of(evaluated(annotation, scope), scope))
         if annotation is None or annotation is type(None):
             return NONE
         if isinstance(cls := origin or annotation, type):
@@ -94,7 +87,7 @@ class Reader:
         arguments = get_args(annotation)
         if cls is tuple and _has_fixed_length(annotation):
             # Older versions of Python report the arguments of the empty `Tuple[()]` as `((),)`.
-            return FixedTuple(tuple, [] if arguments == ((),) else [*map(argument, range(len(arguments)))])
+            return FixedTuple([] if arguments == ((),) else [*map(argument, range(len(arguments)))])
         if cls in _HOMOGENEOUS_CLASSES:
             return Homogeneous(cls, argument(0))
         if cls in _DICTIONARY_CLASSES:
@@ -105,6 +98,7 @@ class Reader:
 
     def _plain_class_shape(self, cls: Any) -> Shape:
         """Return the shape of a class that is not a generic container."""
+        self.classes.add(cls)
         if issubclass(cls, Enum):
             return EnumMember(cls)
         if models.is_model(cls):
@@ -116,9 +110,11 @@ class Reader:
             return TypedDictionary(cls, self._fields(cls))
         if is_named_tuple(cls):
             fields = self._fields(cls)
-            return FixedTuple(cls, [fields.get(name, ANY) for name in cls._fields])
+            return NamedTuple(cls, [fields.get(name, ANY) for name in cls._fields])
         if cls in PARSERS:
             return Parsed(cls)
+        if cls.__module__.partition(".")[0] in ("pydantic", "pydantic_core", "pydantic_extra_types"):
+            return Validated(cls)
         base = _base_of(cls)
         return Instance(cls) if base in (None, cls) else Subclass(cls, base)
 

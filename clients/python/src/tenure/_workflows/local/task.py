@@ -31,9 +31,8 @@ from weakref import WeakKeyDictionary
 from ..._attempt.context import CURRENT
 from ..._attempt.host import NO_HOST
 from ..._attempt.state import Assignment, state_of
-from ..._calls.results import dump_result
 from ..._calls.retries import message_of
-from ..._forms.header import Header, header_in
+from ..._forms.released.inputs import Header, header_in
 from ..._forms.values import dumps
 from ...attempts import Attempt, Settling
 from ...batch.hooks import Failure
@@ -110,7 +109,7 @@ class LocalTask:
         child = {"id": "t0", "kind": self.new["kind"], "input": self.new["payload_text"]}
         child["headers"] = self.new.get("headers", {})
         try:
-            return {**child, "state": "done", "output": dump_result(self._function, self.run())}
+            return {**child, "state": "done", "output": dumps(self.run())}
         except (Stuck, NeedsCluster):
             raise
         except Exception as error:
