@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::state::{
-    Answer, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren, Operation,
-    Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Remedy, Replay, ReplayChoice, Replayed,
+    Answer, AttemptReport, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren,
+    Operation, Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Remedy, Replay, ReplayChoice, Replayed,
     ScheduleDefinition, ScheduleOperation, SignalWithStart, Stalls, State, StepAction, StepOutcome, StepRecord,
     Suspension, TaskFilter, Timing, UndeliveredSignals, When,
 };
@@ -57,6 +57,10 @@ impl Player for BareWorkflows {
                 let child = definition(&self.state, task_in(&words)).expect("the task has a record");
                 self.told.extend(child.options.child_key.map(|key| key.text("tenure")));
             }
+            "inherits-key" => {
+                let task = definition(&self.state, task_in(&words)).expect("the task has a record");
+                self.told.push(task.options.inherits_key.to_string());
+            }
             "effects" => {
                 let counted: Counted = content(self.state.query(&Query::Counter(COUNTER.into())));
                 self.told.push(counted.value.to_string());
@@ -65,6 +69,12 @@ impl Player for BareWorkflows {
                 let mut steps = records(&self.state, task_in(&words));
                 steps.retain(|step| step.end_order > 0);
                 steps.sort_by_key(|step| step.end_order);
+                self.told.push(format!("[{}]", Vec::from_iter(steps.into_iter().map(|step| step.name)).join(", ")));
+            }
+            "required" => {
+                let mut steps = records(&self.state, task_in(&words));
+                steps.retain(|step| step.is_required);
+                steps.sort_by_key(|step| step.number);
                 self.told.push(format!("[{}]", Vec::from_iter(steps.into_iter().map(|step| step.name)).join(", ")));
             }
             "undelivered" => {
@@ -173,11 +183,18 @@ impl BareWorkflows {
                 let filter = TaskFilter::default();
                 Operation::Purge(Purge { filter, after: TaskId(0), before: None, reason: String::new() })
             }
+            "checkpoint" => Operation::Report {
+                task: task_in(words),
+                fence: self.fence(task_in(words), words),
+                report: AttemptReport::Checkpoint(words.plain[2].to_owned().into()),
+            },
             "drop" => Operation::ForgetTasks(vec![task_in(words)]),
             "erase" => Operation::Erase(vec![task_in(words)]),
             "ask-replay" => {
                 let mut request = Replay::new(vec![task_in(words)], [KIND.to_owned()].into(), ReplayChoice::Named);
                 request.kept_steps.extend(words.named.get("keep").map(|name| (*name).to_owned()));
+                let repeated = words.named.get("repeat").into_iter().flat_map(|list| list.split(','));
+                request.repeated_steps = repeated.map(str::to_owned).collect();
                 Operation::Replay(Box::new(request))
             }
             "send-or-start" => {
@@ -328,6 +345,7 @@ fn answer_in_words(answer: &Answer) -> Option<String> {
             RefusalCode::REPLAYED_CHILD => "it is a child".into(),
             RefusalCode::REPLAYED_STEP => "it has not come to that step".into(),
             RefusalCode::REPLAYED_UNKEPT => "it cannot keep that step".into(),
+            RefusalCode::REPLAYED_UNDECIDED => "it would repeat a step that was not undone".into(),
             RefusalCode::FORMER_CHILD => "it leaves out a child with finished work".into(),
             RefusalCode::REPLAYED_RIVAL => "another task has its key".into(),
             other => format!("code {other}"),

@@ -71,6 +71,10 @@ impl World {
         let mut request = Replay::new(vec![id], [KIND.to_owned()].into(), choice);
         (request.from_step, request.changes.keep) = (replay.options.from_step, Some(MIN_KEEP));
         request.kept_steps = records(&self.check.oracle.state, id).into_iter().map(|step| step.name).collect();
+        if self.check.oracle.state.rules().refuses_unsafe_replays() {
+            request.repeated_steps.clone_from(&request.kept_steps);
+            request.repeated_steps.retain(|_| self.dice.happens(800));
+        }
         request.kept_steps.retain(|_| self.dice.happens(200));
         Some(Operation::Replay(Box::new(request)))
     }

@@ -110,8 +110,8 @@ impl Laws {
         self.inherited.extend(self.tasks.keys());
     }
 
-    /// Checks that a handler gets no other outcome than the one that the log has decided. If outcomes were rewritten, that
-    /// holds only for the live attempt. `fence` is `None` if a former leader may have answered.
+    /// Checks that a handler gets no other outcome than the one that the log has decided. If outcomes were rewritten,
+    /// that holds only for the live attempt. `fence` is `None` if a former leader may have answered.
     pub fn may_see(&self, id: TaskId, fence: Option<Fence>, record: &StepRecord) -> Verdict {
         let task = &self.tasks[&id];
         if task.is_rewritten && (fence.is_none() || fence != task.fence) {
@@ -254,6 +254,22 @@ impl Laws {
             Command::Client { operation: Operation::Replay(it), .. } => (it.from_step.clone(), it.kept_steps.clone()),
             _ => (None, Vec::new()),
         };
+        if let Command::Client { operation: Operation::Replay(request), .. } = command
+            && state.rules().refuses_unsafe_replays()
+        {
+            let decided = Vec::from_iter(kept.iter().chain(&request.repeated_steps).chain(&from_step));
+            let is_undecided =
+                |it: &StepRecord| (it.is_repeated_by_replay || it.has_failed_undo) && !decided.contains(&&it.name);
+            let undecided = records(state, dead).into_iter().find(is_undecided);
+            require(undecided.is_none(), || format!("W30 {id} repeats {undecided:?} without consent"))?;
+        }
+        let (original, inherited) = (records(state, dead), records(state, id));
+        let is_kept = |step: &StepRecord| inherited.iter().any(|it| it.name == step.name && it.outcome.is_some());
+        let repeated = original.iter().filter(|step| step.began.is_some() && !is_kept(step));
+        let first_repeated = repeated.map(StepRecord::position).min();
+        let mut later = original.iter().filter(|step| first_repeated.is_some_and(|first| step.position() > first));
+        let required = later.find(|step| inherited.iter().any(|it| it.name == step.name && it.is_required));
+        require(required.is_none(), || format!("W29 the replay {id} must reach {required:?} after a repeated step"))?;
         let mut replay = task.replay(dead, (&records(state, dead), &records(state, id)), from_step.as_deref(), &kept);
         if let Some(later) = replay.entity.as_deref().and_then(|key| self.last_of_key(key, state)) {
             replay.learn_ids_of(&self.tasks[&later]);
@@ -415,8 +431,8 @@ impl Laws {
         require(step.children.len() == expected, || format!("W6 {id} has {step:?} after {part:?}"))
     }
 
-    /// Checks that a new child has the key of an earlier one at its place, or of the child that it continues, unless that
-    /// key was undone (W12). No child of another round has it (W19).
+    /// Checks that a new child has the key of an earlier one at its place, or of the child that it continues, unless
+    /// that key was undone (W12). No child of another round has it (W19).
     fn children_have_their_keys(
         &mut self,
         (id, name): (TaskId, &str),

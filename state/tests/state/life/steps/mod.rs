@@ -1,4 +1,4 @@
-//! Tests of the steps of tasks (W1 to W28). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W30). Golden scripts show the rules, and these tests have their edges.
 
 mod archive;
 mod child_keys;

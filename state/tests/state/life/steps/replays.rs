@@ -45,6 +45,24 @@ fn each_replay_of_a_line_has_the_keys_of_the_first_task() {
 }
 
 #[test]
+fn only_the_steps_and_replays_after_an_upgrade_follow_its_rules() {
+    let mut world = World::with_version(Version::V11);
+    let live @ (first, fence) = world.start();
+    world.store(live, "skipped");
+    world.finish(first, fence, failed("no", false));
+    let replay = world.replay(first);
+    let live = world.grant_next(replay);
+    world.step(replay, "interrupted", StepAction::Blame { fence: live.1 });
+
+    world.apply(Command::Raise { version: Version::V12 });
+    world.store(live, "interrupted");
+    world.store(live, "new");
+    world.reload();
+    assert_eq!(Vec::from_iter(world.steps(replay).iter().map(|step| step.is_required)), [false, false, true]);
+    assert!(!world.details(replay).definition.options.inherits_key, "its attempts have used another key");
+}
+
+#[test]
 fn a_task_with_other_work_takes_nothing_over_by_the_key_of_a_replay() {
     let mut world = limited();
     let live = world.start();
@@ -105,7 +123,12 @@ fn the_retry_of_a_job_takes_steps_over_unless_they_are_undone_or_the_member_is_d
     world.client(retry.clone());
     let mut new = world.submitted();
     assert_eq!(new.len(), 2);
+    // A step whose undo task has no result needs a decision, which only a replay can make.
     world.cancel(by);
+    assert_eq!(code_of(world.client(retry.clone())), RefusalCode::REPLAYED_UNDECIDED);
+    let undo = world.replay(by);
+    let (_, fence) = world.grant_next(undo);
+    world.finish(undo, fence, done(""));
     world.client(retry);
     new.extend(world.submitted());
     world.reload();
