@@ -1,9 +1,10 @@
 //! Tests of the rule for who gets in on loopback: the node's user and root, and clients with a token.
 
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output, Stdio};
 
 use nix::unistd::getuid;
 
@@ -66,6 +67,29 @@ fn a_node_without_a_secret_has_no_link_to_a_node_of_another_user() {
         let has_refusal = || fs::read_to_string(&log).is_ok_and(|text| text.contains("and not the user 65534"));
         cluster.until("each node names the reason", has_refusal);
     }
+}
+
+#[test]
+fn another_user_cannot_make_a_node_take_itself_for_a_copy() {
+    if !getuid().is_root() {
+        return skipped(NEEDS_ROOT);
+    }
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    cluster.stop(0);
+    let home = tempfile::tempdir().expect("a folder for this test");
+    let data = home.path().join("data");
+    let run = |command: &mut Command| assert!(command.status().expect("it is installed").success());
+    run(Command::new("cp").arg("-a").arg(cluster.processes.data_directory(0)).arg(&data));
+    run(Command::new("chown").args(["-R", &NOBODY.to_string()]).arg(home.path()));
+    let theirs = format!("127.0.0.9:{}", cluster.processes.link(0).port());
+    let words = ["node", "--cluster=test", "--insecure", "--http=127.0.0.1:0", "--listen", &theirs];
+    let mut node = command(&words, Path::new(NO_CONTEXT));
+    node.arg("--data").arg(&data).uid(NOBODY).current_dir("/").stderr(Stdio::null());
+    let _other = Running(node.spawn().expect("everybody may run the binary"));
+    cluster.until("it listens", || TcpStream::connect(&theirs).is_ok());
+
+    cluster.processes.restart_with_flags(0, &["--join", &theirs]).expect("it starts again");
+    cluster.ready();
 }
 
 #[test]

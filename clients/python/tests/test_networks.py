@@ -181,6 +181,17 @@ class Networks(unittest.TestCase):
             assert self.connect(stray, well).send(method, path, wait=wait).node == well
         assert self.connect(stray, well).send_hedged("PUT", "/v1/sessions/s1", headers={}, timeout=60).node == well
 
+    def test_a_client_skips_another_cluster_until_most_of_its_addresses_lead_there(self) -> None:
+        def respond(index: int, call: Call) -> None:
+            if call.headers["x-only-cluster"] in ("any", clusters[index]):
+                call.answer(200, json.dumps(DOCUMENT).encode(), x_only_cluster=clusters[index])
+            else:
+                call.refuse(500, "wrong-cluster")
+
+        http = self.connect(*(self.serve(partial(respond, index)) for index in range(3)))
+        for clusters, expected in (("aaa", "a"), ("baa", "a"), ("bbb", "b")):  # noqa: B007
+            assert http.send("GET", "/v1/status", first=0).headers["x-only-cluster"] == expected
+
     def test_a_token_that_no_node_accepts_is_refused_before_the_timeout(self) -> None:
         one, two = self.serve(Call.refuse), self.serve(Call.refuse)
         cut_off = self.serve(lambda call: call.refuse(503, "no-quorum"))
