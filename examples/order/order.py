@@ -20,7 +20,7 @@ def order(number: str, items: list[str], cents: int) -> str:
     run = tenure.current()
     # The undo task is recorded before the charge, so it knows the payment only by its key.
     receipt = run.step("charge", charge, number, cents, undo=refund.with_args(number, run.key_of("charge")))
-    parcels = all_packed(run.map("pack", pack, items))
+    parcels = run.map("pack", pack, items)
     if run.signal("approval", timeout=timedelta(days=3)) != "yes":
         raise tenure.Fatal(f"the order {number} was not approved")
     run.sleep("grace", timedelta(hours=1))  # The customer may still cancel.
@@ -42,16 +42,6 @@ def refund(number: str, key: str) -> None:
 @tenure.task(name="shop.pack")
 def pack(item: str) -> str:
     return f"box of {item}"
-
-
-def all_packed(outcomes: list[str | tenure.ChildFailed]) -> list[str]:
-    """Return the parcels. If an item has none, its error fails the order."""
-    parcels = []
-    for outcome in outcomes:
-        if isinstance(outcome, tenure.ChildFailed):
-            raise outcome
-        parcels.append(outcome)
-    return parcels
 
 
 def ship(number: str, parcels: list[str]) -> str:

@@ -13,7 +13,7 @@ from tenure import testing
 SHOP = """
 import tenure
 
-@tenure.task(name="order")  # With `pause_on=Exception`, other errors pause it, too.
+@tenure.task(name="order", retries=1)
 def order():
     run = tenure.current()
     run.step("charge", run.add, "cents", 1900, undo=refund.with_args(1900))

@@ -158,7 +158,7 @@ class Shop:
         wait_until("the old worker has ended", self.terminate_worker)
         self.worker = self.start_worker("order_changed")
         for order in finished(orders):
-            order.check_resumed(["screen"])
+            order.check_resumed([] if order.has_reached("charge begun") else ["screen"])
             steps = {step["name"] for step in self.cluster.get(f"tasks/{order.id}/steps")["steps"]}
             expect(f"the removed step of `{order.name}`", "grace" in steps, order.has_reached("during grace"))
 

@@ -12,7 +12,8 @@ def square(number: int, failing: int) -> int:
 def join(count: int, failing: int) -> dict[str, int]:
     """Run the children, and count their outcomes. `wrong` are those that do not belong at their place."""
     numbers = range(1, count + 1)
-    outcomes = tenure.current().map("squares", [child.with_args(number, failing) for number in numbers])
+    calls = [child.with_args(number, failing) for number in numbers]
+    outcomes = tenure.current().map("squares", calls, return_exceptions=True)
     counts = {"results": 0, "failures": 0, "wrong": 0}
     for number, outcome in zip(numbers, outcomes, strict=True):
         if number % failing:

@@ -316,7 +316,7 @@ class Settling:
     """A context manager around a task function that decides how its attempt ends.
 
     If a step has ended the attempt, for example with a suspension, that exception is raised in place of whatever the
-    function returns or raises. A programming mistake becomes a pause. After an exception of the class ``absorbs``, the
+    function returns or raises. Some errors become a pause. After an exception of the class ``absorbs``, the
     block ends without an error.
     """
 
@@ -330,31 +330,35 @@ class Settling:
         # `STEP` is the context variable with the running step. Setting it, even to `None`, distinguishes the function's
         # context from the context of a new thread, in which it is unset.
         STEP.set(STEP.get(None))
+        self._attempt._state.steps.thread = threading.get_ident()
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
         # `error` is what the function has raised, if anything. The following checks determine `ending`, the exception
         # that takes precedence over the function's outcome.
         state = self._attempt._state
+        state.steps.thread = None
 
         # If the function has returned, the workflow checks whether it may end here. If not, that sets an ending.
         if error is None and state.ending.error is None:
             state.steps.accept_result(self._attempt, state.host)
         ending, workflow = state.ending.error, state.steps.workflow
+        is_from_step = ending is not None
 
         # If the ending comes only from the cancellation of a step, the function's own error says more.
         if workflow and workflow.operations.yields_to(error):
-            ending = error
+            ending, is_from_step = error, False
 
-        # Some errors, such as a programming mistake, pause the task instead of failing it. `pause_for` returns the
+        # Some errors, such as a wrong use of a step, pause the task instead of failing it. `pause_for` returns the
         # pause for such an error, and `None` for any other.
         cause = error if ending is None else ending
         if isinstance(cause, Exception):
             ending = state.ending.error = pause_for(self._attempt, cause) or ending
 
-        # An ordinary failure becomes a pause, too, if it would lose a signal that the task has received.
-        if workflow and ending is None and isinstance(error, Exception):
-            workflow.accept_failure(error)
-            ending = state.ending.error
+        # The final failure of a task with steps becomes a pause, too, unless the code has intended it.
+        if isinstance(cause, _FAILURES) and state.steps.are_stored and not isinstance(ending, Suspended):
+            workflow = state.steps.open(self._attempt, state.host)
+            if workflow and (pause := workflow.accept_failure(cause, is_from_step=is_from_step)):
+                ending = state.ending.error = pause
 
         # A paused task normally tries again every minute. If the code of a step was cancelled halfway, that would run
         # this code again and again, so the pause is made to wait for an operator.
@@ -372,6 +376,9 @@ class Settling:
         finally:
             ending.__context__ = context  # The traceback leaves out the exception that has unwound the function.
 
+
+#: The exceptions with which a function can fail its attempt.
+_FAILURES = (Exception, SystemExit, asyncio.CancelledError)
 
 #: The parts of workers that run task functions in this process. The value is true if the process does nothing else.
 RUNNERS: dict[object, bool] = {}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import defaultdict
-from unittest import mock
 
 from real_cluster import RealCluster
 from test_cluster import Cluster
@@ -90,7 +89,7 @@ def charge_seat(account: str, seat: int) -> None:
 @tenure.task
 def charge_seats(account: str, *, raises_cause: bool) -> None:
     run = tenure.current()
-    for outcome in run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)]):
+    for outcome in run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)], return_exceptions=True):
         if isinstance(outcome, tenure.ChildFailed):
             run.step("alert", book, account, "alert")
             raise outcome if raises_cause else tenure.Fatal("no paper")
@@ -101,8 +100,8 @@ def change_rate(account: str) -> None:
     run = tenure.current()
     if GATES[account].is_set() and run.patched("flat-rate"):
         run.step("flat", book, account, "flat rate")
-    elif run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)]) != [None, None]:
-        raise tenure.Fatal("no paper")
+    else:
+        run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)])
 
 
 def time_out_once(account: str) -> None:
@@ -188,9 +187,7 @@ class Workflows(RealCluster):
         assert BOOKED["fay"] == BOOKED["gus"] == ["old gateway"] * 2
 
     def test_a_child_restarts_with_a_new_input(self) -> None:
-        with mock.patch("tenure._workflows.children.logging") as logging:
-            assert self.client.submit(sum_all).result(60) == [6, [1, 3, 1], [13, 13]]
-        assert not logging.mock_calls
+        assert self.client.submit(sum_all).result(60) == [6, [1, 3, 1], [13, 13]]
 
 
 class Refusals(Cluster):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Any
 
 import tenure
@@ -139,15 +138,10 @@ async def busy_beside_wait(case: str, count: int) -> Any:
     return [*parcels[0]]
 
 
-@dataclass
-class Shared:
-    queue: asyncio.Queue[int] = field(default_factory=asyncio.Queue)
-
-
 @tenure.task(retries=0)
 async def queueing(way: str) -> None:
     """Run three children, while other branches queue behind those that wait for them."""
-    run, semaphore, event, shared = tenure.current(), asyncio.Semaphore(1), asyncio.Event(), Shared()
+    run, semaphore, event, queue = tenure.current(), asyncio.Semaphore(1), asyncio.Event(), asyncio.Queue()
 
     async def child(number: int) -> None:
         await run.call_async(f"pack-{number}", pack.with_args(number))
@@ -168,13 +162,10 @@ async def queueing(way: str) -> None:
         event.set()
 
     async def consuming(number: int) -> None:
-        await child(await shared.queue.get() if number else 0)
-        shared.queue.put_nowait(number + 1)
+        await child(await queue.get() if number else 0)
+        queue.put_nowait(number + 1)
 
-    async def shielded(number: int) -> None:
-        await asyncio.shield(child(number))
-
-    branches = {it.__name__: it for it in (within, acquiring, following, consuming, shielded)}
+    branches = {it.__name__: it for it in (within, acquiring, following, consuming)}
     await asyncio.gather(*map(branches[way], range(3)))
 
 

@@ -201,21 +201,21 @@ class InThreads(Base):
 
     def test_a_mistake_after_a_step_pauses_the_task(self) -> None:
         ways = {"twice": "used twice", "name": "NameError", "argument": "must be a call", "option": "with_options"}
-        for way, text in {**ways, "chosen": "KeyError", "inside": "NameError", "tried": "ModuleNotFoundError"}.items():
+        for way, text in {**ways, "chosen": "KeyError"}.items():
             self.check_pause(self.client.submit(events.slip, way), "", text)
         for way, text in {"arguments": "does not take its arguments", "await": "never awaited"}.items():
             self.check_pause(self.client.submit(events.slip, way), "", text)
         self.check_pause(self.client.submit(events.slip, "value"), "a", "--step a --value")
 
-    def test_a_typo_pauses_only_if_it_cannot_depend_on_data(self) -> None:
-        for way, text in {"method": "slepe", "keyword": "timout", "module": "slepe"}.items():
-            self.check_pause(self.client.submit(events.slip, way), "", text)
-        self.fails(self.client.submit(events.slip, "attribute"), "AttributeError")
-        self.fails(self.client.submit(events.slip, "type"), "TypeError")
+    def test_any_error_between_steps_pauses_the_task_after_its_retries(self) -> None:
+        for way, text in {"attribute": "AttributeError", "exit": "SystemExit"}.items():
+            task = self.client.submit(events.slip, way, retries=1, backoff=0.01)
+            self.until(lambda: task.status().get("pause"))  # noqa: B023
+            assert task.status()["attempts"] == 2
+            self.check_pause(task, "", text)
 
-    def test_a_typo_pauses_a_child_without_steps(self) -> None:
-        parent = self.client.submit(events.slip, "child")
-        self.check_pause(self.client.task(self.until(lambda: SEEN[parent.id])[0]), "", "NameError")
+    def test_an_error_inside_a_step_fails_the_task(self) -> None:
+        self.fails(self.client.submit(events.slip, "inside"), "NameError")
 
     def test_the_error_of_a_branch_outranks_the_cancellation_of_its_sibling(self) -> None:
         for is_parked in (False, True):
@@ -229,7 +229,7 @@ class InThreads(Base):
             task.signal("go-b", 2)
             self.until(lambda: SEEN[task.id] == ["b"])  # noqa: B023
             task.signal("go-a", 1)
-            assert task.result(60) == [["a", 1], ["b", 2], [1, 2]]
+            assert task.result(60) == [["a", 1], ["b", 2], (1, 2)]
 
     def test_a_wait_ends_while_a_sibling_runs(self) -> None:
         task = self.client.submit(events.wait_beside_code)
@@ -250,20 +250,18 @@ class InThreads(Base):
         self.check_pause(self.client.submit(events.limited_wait, 0.01), "", "has cancelled the wait `go`")
 
     def test_a_timeout_that_keeps_a_task_awake_pauses_it(self) -> None:
-        with mock.patch("tenure._workflows.watcher.BUSY_MAX", 0.05):
+        with mock.patch("tenure._workflows.operations.BUSY_MAX", 0.05):
             self.check_pause(self.client.submit(events.limited_wait, 3600), "", "its own `timeout`")
 
-    def test_the_options_of_a_decorator_get_a_warning(self) -> None:
-        with self.assertLogs("tenure", "WARNING") as logs:
-            self.client.submit(events.decorated_step).result(60)
-        assert "without the limits of its decorator" in str(logs.output)
+    def test_a_step_refuses_a_function_whose_options_it_would_ignore(self) -> None:
+        self.fails(self.client.submit(events.decorated_step), "without the limits of its decorator")
 
     def test_each_attempt_gets_the_same_winners(self) -> None:
         task = self.client.submit(events.race)
         for wait, signal in (("c", "go"), ("d", "more")):
             self.await_wait(task, wait)
             task.signal(signal, 7)
-        assert task.result(60) == [["pack", [1, 2]], [None, None], ["go", 7], [1, 2], 7]
+        assert task.result(60) == [("pack", (1, 2)), (None, None), ("go", 7), (1, 2), 7]
 
     def test_each_round_has_its_own_arguments_and_keys(self) -> None:
         assert self.client.submit(events.rounds, 2).result(60) == [2, 3]
@@ -288,11 +286,9 @@ class InThreads(Base):
     def test_each_input_gets_its_own_child_in_any_order(self) -> None:
         assert self.client.submit(flows.reordered, [1, 1, 2, 3, 3]).result(60) == [1, 1, 2, 3, 3]
 
-    def test_other_inputs_pause_a_map_and_get_a_warning_in_a_call(self) -> None:
-        for way, text in (("input", "`pack` with the input 2"), ("number", "2 children, and the code now gives 3")):
-            with self.assertLogs("tenure", "WARNING") as logs:
-                self.check_pause(self.client.submit(flows.drifting, way), "all", text)
-            assert any("`one` returns the outcome of `pack` with the input 1" in line for line in logs.output)
+    def test_other_inputs_pause_a_map_but_not_a_call(self) -> None:
+        for way, text in (("input", "no longer gives: `pack`"), ("number", "2 children, and the code now gives 3")):
+            self.check_pause(self.client.submit(flows.drifting, way), "all", text)
 
     def test_an_early_skip_or_signal_gives_way_to_another_kind_of_step(self) -> None:
         for skipped, signalled in (("text", "child"), ("child", "text")):
@@ -312,9 +308,9 @@ class InThreads(Base):
 
     def test_a_value_that_new_code_cannot_read_pauses_the_task(self) -> None:
         changes = [
-            ("type", 1, "charge", "expects `Receipt`"),
+            ("type", 1, "charge", "in place of `Receipt`"),
             ("kind", 1, "charge", "stored as `run`"),
-            ("none", "one", "go", "expects `int`"),
+            ("none", "one", "go", "in place of `int`"),
             ("none", {"$tenure": "gone", "value": 1}, "go", "`gone` is not registered"),
         ]
         for change, value, step, text in changes:

@@ -50,22 +50,6 @@ def digest(case: str, events: tuple[str, ...] = ()) -> Any:
 
 
 @tenure.task(retries=0)
-def account(case: str) -> Any:
-    """Rename its waits at a deployment."""
-    run, prefix = tenure.current(), "event" if SEEN[case] else "next"
-    return [run.signal(f"{prefix}-{number}", of="deposit") for number in range(3)]
-
-
-@tenure.task(retries=0)
-def inbox(case: str) -> None:
-    """Rename its waits at a deployment. A step follows the first one."""
-    run, prefix = tenure.current(), "event" if SEEN[case] else "next"
-    run.step("handle", str, run.signal(f"{prefix}-0", of="item"))
-    for number in (1, 2):
-        run.signal(f"{prefix}-{number}", of="item")
-
-
-@tenure.task(retries=0)
 def basket(case: str, ending: str) -> Any:
     """Take fewer items after a deployment, and then end in the given way."""
     run = tenure.current()
@@ -77,21 +61,6 @@ def basket(case: str, ending: str) -> Any:
     if SEEN[case] and ending == "step":
         run.step("deny", str, "denied")
     return items
-
-
-@tenure.task(retries=0)
-def review(case: str, change: str) -> None:
-    """Lose a wait and its step at a deployment, or gain a step that fails in front of them."""
-    run = tenure.current()
-    if SEEN[case] and change == "add":
-        run.step("screen", refuse)
-    if not SEEN[case]:
-        run.step("file", str, run.signal("approval"))
-    run.signal("shipped")
-
-
-def refuse() -> None:
-    raise tenure.Fatal("refused")
 
 
 @tenure.task(retries=0)
@@ -124,45 +93,10 @@ def intake() -> str:
 
 
 @tenure.task(retries=0)
-def shipment(case: str) -> None:
-    """Rename a wait and its signal at a deployment."""
-    run = tenure.current()
-    run.signal("approve" if SEEN[case] else "approval")
-    run.signal("shipped")
-
-
-@tenure.task(backoff=0.01)
-def cursor(case: str, fails: bool) -> None:
-    """Choose its waits from data outside of steps."""
-    run, rows = tenure.current(), SEEN[case]
-
-    def save(row: int) -> None:
-        rows.append(row)
-        if fails:
-            fail_once(f"{case}-failure")
-
-    for number in range(len(rows), 3):
-        run.step(f"save-{number}", save, run.signal(f"row-{number}", of="row"))
-
-
-@tenure.task(retries=0)
 async def eight_waits() -> Any:
     run = tenure.current()
     await run.signal_async("go")
     return await asyncio.gather(*(run.signal_async(f"number-{it}", of="number") for it in range(8)))
-
-
-@tenure.task(retries=0)
-async def booking(case: str) -> None:
-    """Let a quote beat a limit, and rename the step after the race at a deployment."""
-    run = tenure.current()
-    limit = asyncio.ensure_future(run.sleep_async("limit", DAY))
-    await note(case, "quote")
-    limit.cancel()
-    await note(case, "reserve" if SEEN[f"{case}-code"] else "book")
-    await run.signal_async("checked")
-    await note(case, "notify")
-    await run.signal_async("signed")
 
 
 @tenure.task(retries=0)
@@ -367,7 +301,7 @@ def decline_once(case: str) -> None:
 
 
 @tenure.task(retries=0)
-def instalment(case: str, month: int, verbose: bool = False) -> int:
+def instalment(case: str, month: int, labels: dict[str, int]) -> int:
     run = tenure.current()
     run.step("debit", SEEN[case].append, month)
     if month == 2:
@@ -377,16 +311,12 @@ def instalment(case: str, month: int, verbose: bool = False) -> int:
 
 @tenure.task(retries=0)
 def repay(case: str, later: list[int]) -> list[int]:
-    """Collect three months. After a deployment, collect the ``later`` ones, with a child that has a new parameter."""
+    """Collect three months. After a deployment, collect the ``later`` ones, with labels in another order."""
     if SEEN[f"{case}-code"]:
-        calls = [instalment.with_args(case, month) for month in later]
+        calls = [instalment.with_args(case, month, {"b": 2, "a": 1}) for month in later]
     else:
-        calls = [tenure.Call(instalment.kind, [case, month]) for month in (1, 2, 3)]
-    results = tenure.current().map("months", calls)
-    for result in results:
-        if isinstance(result, tenure.ChildFailed):
-            raise result
-    return results
+        calls = [instalment.with_args(case, month, {"a": 1, "b": 2}) for month in (1, 2, 3)]
+    return tenure.current().map("months", calls)
 
 
 @tenure.task(retries=0)

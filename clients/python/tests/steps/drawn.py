@@ -68,7 +68,9 @@ def workflow(seed: int, names: set[str], ledger: str, past: Any = None) -> tuple
             elif kind == "call":
                 value = run.call(name, act.with_args(amount, ledger))
             elif kind == "map":
-                outcomes = run.map(name, [act.with_args(amount + more, ledger) for more in range(2)])
+                outcomes = run.map(
+                    name, [act.with_args(amount + more, ledger) for more in range(2)], return_exceptions=True
+                )
                 value = [it.state if isinstance(it, tenure.ChildFailed) else it for it in outcomes]
             elif kind == "gather":
                 value = asyncio.run(gathered(name, amount, ledger))

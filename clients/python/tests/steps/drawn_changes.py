@@ -1,4 +1,4 @@
-"""Random workflows with races, whose code changes between attempts in the ways that the manual allows."""
+"""Random workflows with races, whose code changes between attempts, and whose old and new workers run together."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import copy
 import itertools
 import random
+import time
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -35,6 +36,19 @@ class Phase:
     branches: list[list[Action]]
     #: The step after a race has the `same` name for each winner or its `own` name, or is a `blocking` one.
     follower: str
+    #: How the function ends in front of this phase, if it does: `return`, `fatal` or `bug`.
+    ending: str | None = None
+
+
+@dataclass
+class Run:
+    """The path of one attempt."""
+
+    reached: set[str] = field(default_factory=set)
+    #: The argument that the code has given to each step that stores one, and the value that the step has returned.
+    echoes: list[tuple[Any, Any]] = field(default_factory=list)
+    messages: list[str] = field(default_factory=list)
+    is_complete: bool = False
 
 
 @dataclass
@@ -43,41 +57,43 @@ class World:
 
     dice: random.Random
     versions: list[list[Phase]]
-    #: The changes between the versions.
-    changes: list[str]
+    #: True if each attempt may get any version. Otherwise the versions follow each other.
+    is_rolling: bool
     #: True if the function has a checkpoint, which skips its first step.
     has_checkpoint: bool
     #: True while a child fails, until the test mends that and replays the task.
     is_down: bool = False
     #: The number of attempts that may still be cut short.
     crashes: int = 3
-    #: The winners that the function has seen when it passed the step after their race, by their phases.
-    winners: dict[int, set[int]] = field(default_factory=lambda: defaultdict(set))
-    #: The messages that the function has seen, and the waits for which a step has acted on each.
-    received: set[str] = field(default_factory=set)
-    booked: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    #: The index of the version that the workers have, and true if it cannot change.
+    deployed: int = 0
+    is_pinned: bool = False
+    last_run: Run = field(default_factory=Run)
+    #: The names of the steps and children whose code has run in any attempt.
+    ledger: set[str] = field(default_factory=set)
     #: The key of each payment that a child has made.
     payments: list[str] = field(default_factory=list)
     #: The ids of the independent tasks that have reported each phase.
     reports: dict[int, set[str]] = field(default_factory=lambda: defaultdict(set))
 
     def may_crash(self) -> None:
-        """Cut some attempts short, if the code never changes."""
-        if not self.changes and self.crashes and self.dice.random() < 0.1:
+        """Cut some attempts short."""
+        if self.crashes and self.dice.random() < 0.05:
             self.crashes -= 1
             tenure.current().stop()
 
     def deploy_at_random(self) -> list[Phase]:
-        if self.versions[1:] and self.dice.random() < 0.25:
-            del self.versions[0]
-        return self.versions[0]
+        if not self.is_pinned and self.dice.random() < 0.3:
+            following = min(self.deployed + 1, len(self.versions) - 1)
+            self.deployed = self.dice.randrange(len(self.versions)) if self.is_rolling else following
+        return self.versions[self.deployed]
 
 
 WORLDS: dict[int, World] = {}
 
 
-def draw(seed: int, ways: list[str]) -> World:
-    """Return a workflow with up to two deployments, each of which makes changes in these ways."""
+def draw(seed: int, ways: list[str], is_rolling: bool) -> World:
+    """Return a workflow with two deployments, each of which makes changes in these ways."""
     dice, names = random.Random(seed), (f"s{number}" for number in itertools.count())
 
     def action(is_patched: bool = False) -> Action:
@@ -89,19 +105,14 @@ def draw(seed: int, ways: list[str]) -> World:
         for branch in branches:
             if dice.random() < 0.15:
                 branch.insert(0, action(is_patched=True))
-        return Phase(dice.choice(joins), branches, dice.choice(["same", "own", "blocking"]))
+        return Phase(dice.choice(JOINS), branches, dice.choice(["same", "own", "blocking"]))
 
-    # With a checkpoint, an open race or one whose branches have all changed looks like a race that was skipped.
-    joins, has_checkpoint = dice.choice([(JOINS, False), (JOINS, False), (JOINS[:-1], True), (JOINS[:1], False)])
-
-    versions, changes = [[phase() for _ in range(PHASES)]], []
-    most_changes = 1 if has_checkpoint else 2
-    for _ in range(most_changes if ways else 0):
+    versions = [[phase() for _ in range(PHASES)]]
+    for _ in range(2 if ways else 0):
         versions.append(copy.deepcopy(versions[-1]))
-        for _ in range(dice.randint(1, most_changes)):
-            way, branch = dice.choice(ways), dice.choice(dice.choice(versions[-1]).branches)
-            place = dice.randrange(len(branch))
-            changes.append(f"{way} at {branch[place].name}")
+        for _ in range(dice.randint(1, 2)):
+            way, changed = dice.choice(ways), dice.choice(versions[-1])
+            place = dice.randrange(len(branch := dice.choice(changed.branches)))
             old, is_patched = branch[place], way.startswith("patched")
             if way.endswith("add"):
                 branch.insert(place + dice.randrange(2), action(is_patched))
@@ -112,14 +123,23 @@ def draw(seed: int, ways: list[str]) -> World:
                     branch.insert(place + 1, Action(old.kind, next(names), (*old.conditions, (patch, True))))
             elif way == "rename":
                 branch[place] = replace(old, name=next(names))
+            elif way == "retype":
+                branch[place] = replace(old, kind=action().kind)
+            elif way == "join":
+                changed.join = dice.choice(JOINS)
+            elif way == "end":
+                changed.ending = dice.choice(["return", "fatal", "bug"])
             elif len(branch) > 1:
                 del branch[place]
-    return World(dice, versions, changes, has_checkpoint)
+                if way == "move":
+                    target = dice.choice(dice.choice(versions[-1]).branches)
+                    target.insert(dice.randint(0, len(target)), old)
+    return World(dice, versions, is_rolling, has_checkpoint=dice.random() < 0.25)
 
 
 @tenure.task(retries=0)
-def errand() -> None:
-    pass
+def errand(seed: int, name: str) -> None:
+    WORLDS[seed].ledger.add(name)
 
 
 @tenure.task(retries=0)
@@ -137,67 +157,92 @@ def report(seed: int, phase: int) -> None:
     run.step("report", WORLDS[seed].reports[phase].add, run.task)
 
 
-async def perform(world: World, action: Action) -> bool:
-    """Run an action, and return true unless a patch has left it out."""
-    run, name = tenure.current(), action.name
-    for patch, answer in action.conditions:
-        if await run.patched_async(patch) != answer:
-            return False
-    if action.kind == "step":
-        await run.step_async(name, asyncio.sleep, world.dice.choice([0, 0.004]))
-    elif action.kind == "call":
-        await run.call_async(name, errand.with_args())
-    elif action.kind == "sleep":
-        await run.sleep_async(name, world.dice.choice([0, 0.01, 0.05]))
-    else:
-        await receive(world, name, 0.2)
-    return True
+class Program:
+    """One attempt of a workflow."""
 
+    def __init__(self, seed: int) -> None:
+        self.seed, self.world, self.run = seed, WORLDS[seed], tenure.current()
+        self.path = self.world.last_run = Run()
 
-async def receive(world: World, name: str, timeout: float) -> Any:
-    run = tenure.current()
-    if message := await run.signal_async(name, timeout, of="message"):
-        world.received.add(message)
-        await run.step_async(f"book-{name}", world.booked[message].add, name)
-    return message
+    async def result(self) -> None:
+        run, seed = self.run, self.seed
+        if self.world.has_checkpoint and not run.resume(False):
+            await run.step_async("prepare", str)
+            await run.checkpoint_async(True)
+        await self.step("begin", None)
+        for number, phase in enumerate(self.world.deploy_at_random()):
+            if phase.ending == "return":
+                return
+            if phase.ending:
+                self.world.crashes = 0  # A bug uses up the retries.
+                raise tenure.Fatal("a new validation") if phase.ending == "fatal" else KeyError("a bug")
+            await self.join(number, phase)
+            await run.spawn_async(f"{number}/report", report.with_args(seed, number))
+            await run.sleep_async(f"{number}/boundary", 0.01)
+            if number == seed % PHASES:
+                await run.call_async("settle", settle.with_args(seed))
+        await run.signal_async("end")
+        for number in itertools.count():
+            if not await self.receive(f"rest-{number}", 0):
+                self.path.is_complete = True
+                return
 
-
-async def follow(world: World, branch: list[Action]) -> bool:
-    """Run a branch, and return true if it had any step."""
-    has_step = False
-    for action in branch:
-        has_step |= await perform(world, action)
-        world.may_crash()
-    return has_step
-
-
-@tenure.task(retries=10, backoff=0.001, jitter="none")
-async def changing(seed: int) -> None:
-    run, world = tenure.current(), WORLDS[seed]
-    if world.has_checkpoint and not run.resume(False):
-        await run.step_async("prepare", str)
-        await run.checkpoint_async(True)
-    for number, phase in enumerate(world.deploy_at_random()):
-        tasks = [asyncio.ensure_future(follow(world, branch)) for branch in phase.branches]
+    async def join(self, number: int, phase: Phase) -> None:
+        tasks = [asyncio.ensure_future(self.follow(branch)) for branch in phase.branches]
         if phase.join != "gather":
             done, losers = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                task.result()
+            winner = max(task.result() for task in done) if len(tasks) > 1 else ""
             for loser in losers if phase.join == "race" else ():
                 loser.cancel()
-            winner = min(map(tasks.index, done))
+            name = f"{number}/won-{winner if phase.follower == 'own' else ''}"
             if phase.follower == "blocking":
-                run.step(f"{number}/won-{winner}", str)
+                self.path.reached.add(name)
+                self.path.echoes.append((winner, self.run.step(name, self.work, name, winner)))
             else:
-                await run.step_async(f"{number}/won-{winner if phase.follower == 'own' else ''}", str)
-            if tasks[winner].result():  # A branch that wins without any step leaves no trace.
-                world.winners[number].add(winner)
+                await self.step(name, winner)
         await asyncio.gather(*tasks, return_exceptions=True)
-        await run.spawn_async(f"{number}/report", report.with_args(seed, number))
-        await run.sleep_async(f"{number}/boundary", 0.01)
-        if number == seed % PHASES:
-            await run.call_async("settle", settle.with_args(seed))
-    await run.signal_async("end")
-    for number in itertools.count():
-        if not await receive(world, f"rest-{number}", 0):
-            return
+
+    async def follow(self, branch: list[Action]) -> str:
+        """Run a branch, and return the name of its last action."""
+        last = ""
+        for action in branch:
+            last = action.name if await self.perform(action) else last
+            self.world.may_crash()
+        return last
+
+    async def perform(self, action: Action) -> bool:
+        """Run an action, and return true unless a patch has left it out."""
+        run, name, dice = self.run, action.name, self.world.dice
+        for patch, answer in action.conditions:
+            if await run.patched_async(patch) != answer:
+                return False
+        if action.kind == "step":
+            await self.step(name, None)
+        elif action.kind == "call":
+            self.path.reached.add(name)
+            await run.call_async(name, errand.with_args(self.seed, name))
+        elif action.kind == "sleep":
+            await run.sleep_async(name, dice.choice([0, 0.01, 0.05]))
+        else:
+            await self.receive(name, 0.2)
+        return True
+
+    async def receive(self, name: str, timeout: float) -> Any:
+        if message := await self.run.signal_async(name, timeout, of="message"):
+            self.path.messages.append(message)
+            await self.step(f"book-{name}", message)
+        return message
+
+    async def step(self, name: str, argument: Any) -> None:
+        self.path.reached.add(name)
+        self.path.echoes.append((argument, await self.run.step_async(name, self.work, name, argument)))
+
+    def work(self, name: str, argument: Any) -> Any:
+        self.world.ledger.add(name)
+        time.sleep(self.world.dice.choice([0, 0.004]))
+        return argument
+
+
+@tenure.task(retries=5, backoff=0.001, jitter="none")
+async def changing(seed: int) -> None:
+    await Program(seed).result()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -127,13 +128,9 @@ def slip(way: str) -> None:
     ways = {
         "twice": lambda: run.sleep("charge", 0),
         "name": lambda: fail(NameError("loger")),
-        "method": lambda: run.slepe("a", 0),
-        "keyword": lambda: run.signal("a", timout=1),
-        "module": lambda: time.slepe(0),
         "attribute": lambda: text().slepe,
-        "type": lambda: text(timout=1),
+        "exit": sys.exit,
         "nested": lambda: run.step("a", run.step, "b", int),
-        "child": lambda: run.call("a", slip_without_steps.with_args(run.task)),
         "argument": lambda: run.call("a", pack),
         "arguments": lambda: run.step("a", lambda cart: None),
         "await": lambda: run.sleep_async("a", 0),
@@ -141,15 +138,8 @@ def slip(way: str) -> None:
         "value": lambda: run.step("a", object),
         "chosen": lambda: run.step("a", fail, KeyError("card")),
         "inside": lambda: run.step("a", fail, NameError("loger")),
-        "tried": lambda: run.with_options(retries=0).step("a", __import__, "no_such_carrier"),
     }
     ways[way]()
-
-
-@tenure.task(retries=0)
-def slip_without_steps(parent: str) -> None:
-    SEEN[parent].append(tenure.current().task)
-    raise NameError("loger")
 
 
 @tenure.task(retries=0)

@@ -69,7 +69,7 @@ def pack(item: int) -> tuple[int, int]:
 def order(cart: str) -> dict[str, Any]:
     run = tenure.current()
     paid = run.step("charge", charge, cart, undo=note.with_args(cart, "refund"))
-    parcels = run.map("pack", pack, [1, -1, 2], undo=note.with_args(cart, "unpack"))
+    parcels = run.map("pack", pack, [1, -1, 2], undo=note.with_args(cart, "unpack"), return_exceptions=True)
     label = run.call("label", pack.with_args(3), priority=1)
     approval = run.signal("approval/1", DAY, type=Approval)
     run.sleep("rest", DAY)
@@ -81,7 +81,9 @@ def order(cart: str) -> dict[str, Any]:
 async def order_async(cart: str) -> dict[str, Any]:
     run = tenure.current()
     paid = await run.step_async("charge", charge_async, cart=cart, undo=note.with_args(cart, "refund"))
-    parcels = await run.map_async("pack", map(pack.with_args, [1, -1, 2]), undo=note.with_args(cart, "unpack"))
+    parcels = await run.map_async(
+        "pack", map(pack.with_args, [1, -1, 2]), undo=note.with_args(cart, "unpack"), return_exceptions=True
+    )
     label = await run.call_async("label", pack.with_args(3))
     approval = await run.signal_async("approval/1", DAY, type=Approval)
     await run.sleep_async("rest", DAY)
@@ -218,7 +220,7 @@ async def abandon(way: str) -> None:
     if way == "cancel":
         step.cancel()
         await asyncio.wait([step])
-    raise OSError("down")
+    raise tenure.Fatal("down")
 
 
 def mislabelled() -> Receipt:
@@ -292,7 +294,9 @@ def drifting(way: str) -> None:
 
 @tenure.task(retries=0)
 def count_lines(scripts: list[str]) -> list[Any]:
-    outcomes = tenure.current().map("all", "exec", [{"command": ["sh", "-c", script]} for script in scripts], retries=0)
+    outcomes = tenure.current().map(
+        "all", "exec", [{"command": ["sh", "-c", script]} for script in scripts], retries=0, return_exceptions=True
+    )
     reports = [json.loads(it.output) if isinstance(it, tenure.ChildFailed) else it for it in outcomes]
     return [[it["stdout"] and it["stdout"].count("\n"), it["stderr"].count("\n"), "cut" in it] for it in reports]
 

@@ -45,6 +45,9 @@ class MockSteps(MockCluster):
             return self.page_of_children(parts[1], int(query["from"]))
         if "once_key" in query:
             return {"tasks": [self.view(id) for id, it in self.tasks.items() if it["once_key"] == query["once_key"]]}
+        if parts[2:3] == ["explain"]:
+            task = self.tasks[parts[1]]
+            return {"budget": {"failures": task["attempts"] - 1, "retries": task.get("retries", 3)}}
         if parts[2:3] not in (["steps"], ["signals"]):
             return None
         if method == "GET":

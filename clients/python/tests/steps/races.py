@@ -15,7 +15,7 @@ class Case:
 
     old: tuple[str, str]
     new: tuple[str, str]
-    #: `cancel` or `continue`, for the loser of a race, or `gather`.
+    #: `cancel` or `continue`, for the loser of a race.
     join: str = "cancel"
     #: The code after the race: a step with the `same` name for each winner, its `own` name, or a `blocking` one.
     follower: str = "same"
@@ -28,7 +28,7 @@ class Case:
 
 CASES: dict[str, Case] = {}
 
-#: The branches of a race in which the loser ends, too. It precedes each `gather`.
+#: The branches of a race in which the loser ends, too.
 QUICK = ("step-north", "step-south")
 
 
@@ -51,9 +51,6 @@ async def follow(case: Case, branch: str) -> None:
 async def race(case: Case) -> None:
     run = tenure.current()
     branches = [asyncio.ensure_future(follow(case, it)) for it in (case.new if case.is_deployed else case.old)]
-    if case.join == "gather":
-        await asyncio.gather(*branches)
-        return
     done, _ = await asyncio.wait(branches, return_when=asyncio.FIRST_COMPLETED)
     winner = min(map(branches.index, done))
     branches[winner].result()
@@ -74,10 +71,6 @@ async def contest(key: str) -> None:
     if case.has_checkpoint and not run.resume(False):
         await run.step_async("prepare", str)
         await run.checkpoint_async(True)
-    if case.join == "gather":
-        quick = [asyncio.ensure_future(follow(case, it)) for it in QUICK]
-        await asyncio.wait(quick, return_when=asyncio.FIRST_COMPLETED)
-        quick[0].cancel(), quick[1].cancel()
     await race(case)
     await run.sleep_async("rest", 0.6)
     case.is_deployed = True

@@ -48,9 +48,9 @@ class InThreads(Real, cases.InThreads):
         for pairs in (["ab"], ["ab", "ba"]):
             task = self.client.submit(flows.routes, pairs)
             self.await_wait(task, "rest")
-            with deployed, mock.patch("tenure._workflows.children.logging") as logging:
+            with deployed:
                 task.skip("rest")
-                assert task.result(60) == ["ab", *pairs] and not logging.mock_calls
+                assert task.result(60) == ["ab", *pairs]
 
     def test_a_pause_holds_the_task_only_if_it_has_cut_off_code(self) -> None:
         for is_race, text in ((False, "NameError"), (True, "`first`")):

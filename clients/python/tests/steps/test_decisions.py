@@ -30,30 +30,18 @@ class Decisions(cases.Base):
         task.signal("signed", None)
         return task
 
-    def test_a_change_in_the_winning_branch_keeps_the_winner(self) -> None:
-        added = {"patch": [], "step": ["notice"], "call": [], "rename": ["price"], "last": ["notice"]}
-        for change, steps in added.items():
-            assert self.settled(self.offer_after(change))["state"] == "done", change
-            assert SEEN[change] == ["quote", "accept", *steps], change
+    def test_a_patch_in_the_winning_branch_keeps_the_winner(self) -> None:
+        assert self.settled(self.offer_after("patch"))["state"] == "done"
+        assert SEEN["patch"] == ["quote", "accept"]
 
-    def test_a_task_pauses_if_its_race_has_another_winner_and_resumes_after_a_rollback(self) -> None:
-        task = self.offer_after("wait")
-        assert "`limit` has lost a race to `quote`" in self.settled(task)["pause"]["why"]
-        SEEN["wait-code"].clear()
-        self.client._http.send("POST", f"/v1/tasks/{task.id}/resume", {})
-        task.result(60)
-        assert SEEN["wait"] == ["quote", "accept"]
-
-    def test_a_step_after_a_race_may_be_renamed_when_the_loser_has_ended(self) -> None:
-        task = self.client.submit(decisions.booking, "booking")
-        self.await_wait(task, "checked")
-        task.skip("limit")
-        task.signal("checked", None)
-        self.await_wait(task, "signed")
-        SEEN["booking-code"].append("deployed")
-        task.signal("signed", None)
-        assert (status := self.settled(task))["state"] == "done", status
-        assert SEEN["booking"] == ["quote", "book", "notify", "reserve"]
+    def test_another_change_in_the_winning_branch_pauses_the_task_until_a_rollback(self) -> None:
+        for change in ("step", "call", "wait", "rename", "last"):
+            task = self.offer_after(change)
+            assert "`patched`" in self.settled(task)["pause"]["why"], change
+            SEEN[f"{change}-code"].clear()
+            task.resume()
+            task.result(60)
+            assert SEEN[change] == ["quote", "accept"], change
 
     def test_a_task_pauses_instead_of_restarting_after_another_winner(self) -> None:
         task = self.client.submit(decisions.approval, "approval")
@@ -82,41 +70,18 @@ class Decisions(cases.Base):
         task.signal("go", None)
         task.result(60)
 
-    def test_a_renamed_wait_loses_no_signal(self) -> None:
+    def test_a_renamed_wait_pauses_the_task_and_loses_no_signal(self) -> None:
         task = self.client.submit(decisions.digest, "digest")
         self.await_wait(task, "next")
         SEEN["digest"].append("deployed")
         for name, value in (("event", "one"), ("event", "two"), ("flush", None)):
             task.send(name, value)
-        assert task.result(60) == ["one", "two"]
-
-    def test_a_renamed_wait_that_the_task_has_passed_pauses_it_until_the_signals_are_discarded(self) -> None:
-        task = self.client.submit(decisions.account, "account")
-        for amount in (1, 2):
-            task.send("deposit", amount)
-        self.await_wait(task, "next-2")
-        SEEN["account"].append("deployed")
-        for amount in (3, 4, 5):
-            task.send("deposit", amount)
-        for wait in ("next-1", "next-0"):
-            assert f"`event-0` takes the place of `{wait}`" in self.settled(task)["pause"]["why"]
-            task.resume(step=wait, rerun=True)
-        assert task.result(60) == [3, 4, 5]
-
-    def test_a_discarded_signal_does_not_let_a_stored_step_answer_for_the_next_one(self) -> None:
-        task = self.client.submit(decisions.inbox, "inbox")
-        for item in "ab":
-            task.send("item", item)
-        self.await_wait(task, "next-2")
-        SEEN["inbox"].append("deployed")
-        task.send("item", "c")
-        assert "--rerun" not in self.settled(task)["pause"]["why"]
-        task.resume(step="next-1", rerun=True)
-        assert "`event-0` takes the place of `next-0`" in self.settled(task)["pause"]["why"]
-        SEEN["inbox"].clear()
-        task.send("item", "d")
+        assert (
+            "begins the step `next-event` without reaching the stored step `next`" in self.settled(task)["pause"]["why"]
+        )
+        SEEN["digest"].clear()
         task.resume()
-        task.result(60)
+        assert task.result(60) == ["one", "two"]
 
     def test_a_rerun_warns_before_it_happens_and_is_accepted(self) -> None:
         task = self.client.submit(decisions.intake)
@@ -138,21 +103,12 @@ class Decisions(cases.Base):
             self.await_wait(task, "next-2")
             SEEN[case].append("deployed")
             task.send("item", 2)
-            assert "without reaching the wait `next-1`" in self.settled(task)["pause"]["why"], ending
+            assert "without reaching the stored step `next-1`" in self.settled(task)["pause"]["why"], ending
             task.resume()
-            assert "without reaching the wait `next-1`" in self.settled(task)["pause"]["why"], ending
+            assert "without reaching the stored step `next-1`" in self.settled(task)["pause"]["why"], ending
             SEEN[case].clear()
             task.resume()
             assert task.result(60) == [0, 1, 2], ending
-
-    def test_a_removed_wait_and_the_failure_of_an_added_step_cause_no_pause(self) -> None:
-        for change, state in (("remove", "done"), ("add", "failed")):
-            task = self.client.submit(decisions.review, case := f"review-{change}", change)
-            task.signal("approval", "yes")
-            self.await_wait(task, "shipped")
-            SEEN[case].append("deployed")
-            task.signal("shipped", None)
-            assert self.settled(task)["state"] == state, change
 
     def test_the_pause_for_a_changed_map_does_not_advise_to_repeat_its_children(self) -> None:
         task = self.client.submit(decisions.accounts, "accounts")
@@ -160,34 +116,7 @@ class Decisions(cases.Base):
         SEEN["accounts"].append("deployed")
         task.signal("go", None)
         why = self.settled(task)["pause"]["why"]
-        assert "a step with another name" in why and "--rerun" not in why, why
-        task.cancel()
-
-    def test_a_renamed_signal_wakes_a_task_at_its_wait_and_pauses_one_that_has_passed_it(self) -> None:
-        waiting, passed = (self.client.submit(decisions.shipment, "shipment") for _ in range(2))
-        passed.signal("approval", None)
-        self.await_wait(waiting, "approval")
-        self.await_wait(passed, "shipped")
-        SEEN["shipment"].append("deployed")
-        waiting.signal("approve", None)
-        self.await_wait(waiting, "shipped")
-        passed.signal("shipped", None)
-        assert "`approve` takes the place of `approval`" in self.settled(passed)["pause"]["why"]
-        passed.cancel()
-
-    def test_a_task_may_skip_the_waits_before_the_one_at_which_it_has_slept(self) -> None:
-        task = self.client.submit(decisions.cursor, "cursor", False)
-        for row in range(3):
-            self.await_wait(task, f"row-{row}")
-            task.send("row", row)
-        task.result(60)
-        assert SEEN["cursor"] == [0, 1, 2]
-
-    def test_a_signal_that_a_failed_attempt_has_used_is_not_delivered_again(self) -> None:
-        task = self.client.submit(decisions.cursor, "failing-cursor", True)
-        task.send("row", 0)
-        assert "`row-1` takes the place of `row-0`" in self.settled(task)["pause"]["why"]
-        assert SEEN["failing-cursor"] == [0]
+        assert "`patched`" in why and "--rerun" not in why, why
         task.cancel()
 
     def test_concurrent_waits_take_signals_in_their_order(self) -> None:
@@ -279,8 +208,9 @@ class Decisions(cases.Base):
         replay.skip("rest")
         assert self.settled(replay)["state"] == "done"
 
-    def test_an_error_between_the_stored_steps_of_a_gather_fails_the_task(self) -> None:
+    def test_an_error_between_the_stored_steps_of_a_gather_pauses_the_task(self) -> None:
         self.await_wait(task := self.client.submit(decisions.fail_in_later_attempt, "later"), "go")
         SEEN["later-code"].append("deployed")
         task.signal("go")
-        assert (status := self.settled(task))["state"] == "failed", status
+        assert "the code fails without reaching" in self.settled(task)["pause"]["why"]
+        task.cancel()

@@ -1,4 +1,6 @@
-"""A deployment changes no decision and loses no signal, unless the task pauses. Unchanged code never pauses.
+"""A task has the outcome of its old code, has the outcome of its new code, or pauses until code that fits is deployed.
+
+Unchanged code never pauses, and neither does a change behind ``patched`` unless old workers take the task again.
 
 ``TENURE_SEED`` is the first seed, and ``TENURE_SEEDS`` is their number.
 """
@@ -9,13 +11,15 @@ import os
 import shlex
 import tempfile
 import unittest
-from contextlib import ExitStack, closing
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
 import tenure.testing
 from steps import cases, drawn_changes
-from steps.drawn_changes import MESSAGES, WORLDS, changing, draw
+from steps.drawn_changes import MESSAGES, WORLDS, World, changing, draw
 from steps.test_order import seeds
 from tenure._submission.describe import describe
 from tenure._workflows.local.attempts import ResumingTask
@@ -23,39 +27,58 @@ from tenure._workflows.local.loop import LocalLoop
 from tenure._workflows.local.task import Stuck
 
 PATCHED = ["patched add", "patched remove", "patched rename"]
+UNPATCHED = ["add", "remove", "rename", "move", "retype", "join", "end"]
 
-#: The ways in which the programs change. A task must not pause for those of the first two lists.
-WAYS = [[], PATCHED, ["add"], ["remove"], ["rename"], ["add", "remove", "rename", *PATCHED]]
-
-#: Seeds that add or remove the last step of a racing branch, or cancel a wait whose signal was received.
-HARD_SEEDS = [621, 669, 939, 1191, 1442, 4874, 5290, 5384]
+#: The ways in which the programs change, and true if old and new workers run together. The first two never pause.
+CASES = [([], False), (PATCHED, False), (PATCHED, True), (UNPATCHED, False), (UNPATCHED + PATCHED, True)]
 
 
-def check(seed: int, pause: str | None) -> None:
+def world_of(seed: int) -> World:
+    WORLDS[seed] = draw(seed, *CASES[seed % len(CASES)])
+    return WORLDS[seed]
+
+
+def check(seed: int, pause: str | None, resume: Callable[[], str | None]) -> None:
+    """Check the law. ``resume`` runs a paused task to its end or to its next pause, and returns the reason for that."""
     world = WORLDS[seed]
-    assert all(len(it) <= 1 for it in world.winners.values()), (seed, world)
-    assert all(len(it) <= 1 for it in world.booked.values()), (seed, world)
-    assert all(len(it) <= 1 for it in world.reports.values()), (seed, world)
-    if pause is None:
-        assert world.received == {*MESSAGES} and len(world.payments) == 1, (seed, world)
-    else:
-        has_race = any(phase.join != "gather" for phase in world.versions[0])
-        is_explained = "whose signal the task has received" in pause or (has_race and " a race " in pause)
-        assert seed % len(WAYS) >= 2 and is_explained, (seed, pause, world)
+    assert pause is None or seed % len(CASES) >= 2, (pause, world)
+    world.is_pinned, world.crashes = True, 0
+    # The last version to store a step fits, unless it has a bug. Another one may store steps before it pauses.
+    for index in [*range(len(world.versions))] * 2:
+        if pause is not None:
+            world.deployed = index
+            pause = resume()
+    if pause is not None:
+        assert any(phase.ending == "bug" for phase in world.versions[-1]), (pause, world)
+        return
+
+    # All that any attempt has done belongs to the one version that has finished the task, with the same decisions.
+    run = world.last_run
+    assert world.ledger <= run.reached, world
+    assert all(argument == value for argument, value in run.echoes), world
+    assert all(len(it) <= 1 for it in world.reports.values()), world
+    assert len({*run.messages}) == len(run.messages), world
+    if run.is_complete:
+        assert sorted(run.messages) == MESSAGES and len({*world.payments}) == 1, world
 
 
 class WithoutCluster(unittest.TestCase):
     def test_changes_between_attempts(self) -> None:
-        for seed in (*seeds(36), *HARD_SEEDS):
-            WORLDS[seed], call, pause = draw(seed, WAYS[seed % len(WAYS)]), changing.with_args(seed), None
-            with closing(LocalLoop()) as loop, tenure.testing.sent("message", *MESSAGES):
-                try:
-                    with tenure.testing.signals({"end": None}):
-                        ResumingTask(call, describe(call), loop.finish, attempts=1000).run()
-                except Stuck as stuck:
-                    pause = str(stuck)
-            with self.subTest(seed=seed):
-                check(seed, pause)
+        for seed in seeds(50):
+            world_of(seed)
+            call, end = changing.with_args(seed), tenure.testing.signals({"end": None})
+            with self.subTest(seed=seed), closing(LocalLoop()) as loop, tenure.testing.sent("message", *MESSAGES), end:
+                resume = partial(self.pause_of, ResumingTask(call, describe(call), loop.finish, attempts=1000))
+                check(seed, resume(), resume)
+
+    def pause_of(self, task: ResumingTask) -> str | None:
+        try:
+            task.run()
+        except Stuck as stuck:
+            return str(stuck)
+        except tenure.Fatal as error:
+            assert "a new validation" in str(error), error
+        return None
 
 
 class WithCluster(cases.Base):
@@ -65,9 +88,9 @@ class WithCluster(cases.Base):
 
     def test_changes_between_attempts_and_replays_with_children(self) -> None:
         tasks = {}
-        for seed in seeds(12):
-            WORLDS[seed] = draw(seed, WAYS[seed % len(WAYS)])
-            WORLDS[seed].is_down = WORLDS[seed].dice.random() < 0.5
+        for seed in seeds(15):
+            # A replay may skip the steps that it keeps, so the law covers it only for changes behind `patched`.
+            world_of(seed).is_down = seed % len(CASES) < 2
             tasks[seed] = self.client.submit(changing, seed)
         # The messages arrive while the tasks run, sleep and fail.
         for message in MESSAGES:
@@ -77,18 +100,19 @@ class WithCluster(cases.Base):
         for seed, task in tasks.items():
             task = self.send(seed, task, "end", None)
             with self.subTest(seed=seed):
-                check(seed, self.pause_of(seed, task))
+                check(seed, self.pause_of(seed, task), partial(self.resume, seed, task))
         self.after_the_tasks()
         # Each task still knows the ids of its signals.
-        for task in tasks.values():
-            task.send("message", MESSAGES[0], id=MESSAGES[0])
+        for seed, task in tasks.items():
+            if WORLDS[seed].last_run.is_complete:
+                task.send("message", MESSAGES[0], id=MESSAGES[0])
 
     def after_the_tasks(self) -> None:
         pass
 
     def mended(self, seed: int, task: tenure.Task) -> tenure.Task:
         """Return the task, or its replay if the outage has failed it."""
-        if (status := task.status())["state"] != "failed":
+        if (status := task.status())["state"] != "failed" or "a new validation" in status["message"]:
             return task
         assert WORLDS[seed].is_down and "an outage" in status["message"], (seed, status)
         self.until(lambda: not task.status().get("is_closing"))
@@ -99,13 +123,22 @@ class WithCluster(cases.Base):
         try:
             task.send(name, value, id=str(value))
         except tenure.TenureError:
-            (task := self.mended(seed, task)).send(name, value, id=str(value))
+            # The code may have ended the task early.
+            if (replay := self.mended(seed, task)) is not task:
+                return self.send(seed, replay, name, value)
+            assert task.status()["is_final"] and not WORLDS[seed].last_run.is_complete, seed
         return task
+
+    def resume(self, seed: int, task: tenure.Task) -> str | None:
+        # A paused task tries again by itself, so it may have continued.
+        with suppress(tenure.Conflict):
+            task.resume()
+        return self.pause_of(seed, task)
 
     def pause_of(self, seed: int, task: tenure.Task) -> str | None:
         status = self.until(lambda: it if (it := task.status())["is_final"] or it.get("pause") else None)
-        if status["state"] == "failed":
-            return self.pause_of(seed, self.mended(seed, task))
+        if status["state"] == "failed" and (replay := self.mended(seed, task)) is not task:
+            return self.pause_of(seed, replay)
         return status["pause"]["why"] if status.get("pause") else None
 
 

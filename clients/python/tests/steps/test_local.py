@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import enum
 import importlib.util
+import itertools
 import json
 import pickle
 import random
@@ -20,7 +21,6 @@ from dataclasses import dataclass
 from datetime import date
 from functools import partial
 from pathlib import Path
-from types import ModuleType
 from typing import Any, NamedTuple, Optional, Protocol, TypedDict, Union
 from unittest import mock
 from urllib.error import HTTPError
@@ -51,7 +51,7 @@ class WithoutCluster(unittest.TestCase):
         assert run(flows.fail_after_waits.with_args()) == [2, 1]
         self.assertRaisesRegex(tenure.Fatal, "used twice", run, flows.misuse.with_args("twice"))
         with tenure.testing.signals(go="one"):
-            self.assertRaisesRegex(tenure.Fatal, "pauses.*expects `int`", run, flows.deployed.with_args("none"))
+            self.assertRaisesRegex(tenure.Fatal, "pauses.*in place of `int`", run, flows.deployed.with_args("none"))
         assert "refund" not in SEEN["t0"]
         with self.assertRaises(tenure.ChildFailed) as raised:
             run(flows.catch_stored.with_args("b"))
@@ -162,36 +162,30 @@ class StoredErrors(unittest.TestCase):
         text = dump_error(error)
         assert len(text.encode()) <= SIZE_MAX and "AAAA" not in text and isinstance(load_error(text), KeyError)
 
-    def test_a_renamed_class_pauses_the_task(self) -> None:
-        record = {"name": "a", "error": "no", "error_detail": dump_error(Short(5)).replace("Short", "Old")}
-        self.assertRaisesRegex(tenure.Suspended, "Old` does not exist", failure_of, record)
+    def test_a_class_that_was_renamed_or_moved_or_is_not_imported_pauses_the_task(self) -> None:
+        errors = [Short(5), *([ExceptionGroup("all", [Short(5)])] if sys.version_info >= (3, 11) else [])]  # noqa: F821
+        for error, name in itertools.product(errors, (f"{__name__}:Old", "removed:Short")):
+            detail = dump_error(error).replace(f"{__name__}:Short", name)
+            record = {"name": "a", "error": "no", "error_detail": detail}
+            self.assertRaisesRegex(tenure.Suspended, f"{name}` does not exist", failure_of, record)
 
-    def after_move(self, error: Exception, old: str, source: str | None = None, folder: str = "") -> Any:
-        """Return the failure for an error whose class was in the module ``old``, which has this source or is gone."""
-        detail = dump_error(error).replace("steps.flows:", f"{old}:")
-        with tempfile.TemporaryDirectory(folder) as path, mock.patch.object(sys, "path", [path, *sys.path]):
-            if source is not None:
-                Path(path, f"{old}.py").write_text(source)
-            return failure_of({"name": "a", "error": "no", "error_detail": detail})
-
-    def test_a_class_that_has_moved_is_still_caught(self) -> None:
-        error = flows.Declined(402, {"visa"})
-        assert isinstance(self.after_move(error, "removed"), flows.Declined)
-        assert isinstance(self.after_move(error, "shim", "from steps.flows import *"), flows.Declined)
-        if sys.version_info >= (3, 11):
-            assert isinstance(self.after_move(ExceptionGroup("all", [error]), "removed"), flows.Declined)  # noqa: F821
-
-    def test_a_class_that_only_the_step_imports_is_not_taken_for_its_namesake(self) -> None:
-        error = flows.Declined(402, {"visa"})
-        own = self.after_move(error, "lazy", "class Declined(Exception): pass")
-        installed = self.after_move(error, "library", "from _errors import Declined", "site-packages")
-        assert not isinstance(own, flows.Declined) and not isinstance(installed, flows.Declined)
-
-    def test_a_class_with_two_possible_new_modules_pauses_the_task(self) -> None:
-        other = ModuleType("other")
-        other.Declined = type("Declined", flows.Declined.__bases__, {"__module__": "other"})
-        with mock.patch.dict(sys.modules, other=other), self.assertRaisesRegex(tenure.Suspended, "may have become"):
-            self.after_move(flows.Declined(402, {"visa"}), "removed")
+    @unittest.skipIf(sys.version_info < (3, 15), "needs lazy imports")
+    def test_an_error_matches_a_class_that_is_imported_lazily(self) -> None:
+        detail = dump_error(Short(5)).replace(f"{__name__}:", "payments.errors:")
+        program = f"""
+lazy from payments import Short
+from tenure._workflows.failures import failure_of
+try:
+    raise failure_of({{"name": "a", "error": "no", "error_detail": {detail!r}}})
+except Short:
+    pass
+"""
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "payments").mkdir()
+            Path(folder, "payments/__init__.py").write_text("from .errors import Short")
+            Path(folder, "payments/errors.py").write_text("class Short(Exception): pass")
+            Path(folder, "main.py").write_text(program)
+            subprocess.run([sys.executable, Path(folder, "main.py")], check=True)
 
     def test_a_damaged_detail_is_a_value_error(self) -> None:
         text = dump_error(self.stored(flows.Declined(402, {"visa"})))
@@ -240,7 +234,7 @@ class Annotations(unittest.TestCase):
         for value, wanted in same:
             assert fitted(value, wanted) == value, wanted
         plain = {"by": "ann", "on": "2030-01-02"}
-        assert fitted({"1": [plain]}, Mapping[int, list[flows.Approval]]) == {"1": [APPROVAL]}
+        assert fitted({"1": [plain]}, Mapping[int, list[flows.Approval]]) == {1: [APPROVAL]}
         assert fitted(1, Level) is Level.LOW and fitted([1, 2], Point).y == 2
         assert fitted([1, 2], tuple[int, ...]) == (1, 2)
 

@@ -141,7 +141,7 @@ class InThreads(Mocked, cases.InThreads):
         self.check_pause(task, "", "the steps cannot be read: trouble")
 
     def test_a_wrong_annotation_names_its_remedy(self) -> None:
-        text = "does not fit the return annotation of its function: it has the type `str`, and the code expects"
+        text = "does not fit the return annotation of its function: found `str` in place of"
         self.check_pause(self.client.submit(flows.wrong_annotation), "charge", f"{text} `Receipt`; correct or remove")
 
     def test_other_children_in_the_middle_of_an_upload_pause_the_task(self) -> None:

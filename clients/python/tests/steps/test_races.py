@@ -12,32 +12,28 @@ import tenure.testing
 from steps import cases, races
 from steps.races import CASES, Case
 from tenure._workflows import sequencer
+from tenure._workflows.local.store import LocalStore
 from tenure._workflows.local.task import Stuck
 
 #: The branches of the old code. The first one wins.
 OLD = ("step-quote", "limit")
 
-#: The changes after which the task continues with the same winner.
-HARMLESS = [
-    OLD,
+#: Changes to the branches after the race was decided. Most would give the race to the limit.
+CHANGES = [
     ("step-notice step-quote", "limit"),
     ("step-quote step-notice", "limit"),
-    ("call-notice step-quote", "limit"),
     ("step-quote call-notice", "limit"),
+    ("step-quote nap", "limit"),
     ("step-price", "limit"),
     ("step-quote", "step-notice limit"),
     ("step-quote", "limit-renamed"),
 ]
-
-#: The changes that would give the race to the limit.
-HARMFUL = [("nap step-quote", "limit"), ("step-quote nap", "limit")]
 
 SHAPES = [
     {"join": join, "follower": follower, "has_checkpoint": has_checkpoint}
     for join, follower, has_checkpoint in itertools.product(
         ("cancel", "continue"), ("same", "own", "blocking"), (False, True)
     )
-    if not (join == "continue" and has_checkpoint)
 ]
 
 
@@ -50,37 +46,43 @@ def pause_of(case: Case, workflow: Any = races.contest) -> str | None:
     return None
 
 
-class WithoutCluster(unittest.TestCase):
-    def test_an_added_or_renamed_step_keeps_the_winner(self) -> None:
-        for new, shape in itertools.product(HARMLESS, SHAPES):
-            with self.subTest(new=new, **shape):
-                assert (pause := pause_of(case := Case(OLD, new, **shape))) is None, pause
-                assert {*case.winners} == {0} and len({*case.ran}) == len(case.ran), case
+def without_requirements(read: Any) -> Any:
+    """Return a method that reads steps as if they were stored before cluster version 12."""
+    return lambda store: [{**step, "is_required": False} for step in read(store)]
 
-    def test_an_added_wait_pauses_the_task_before_the_loser_returns(self) -> None:
-        for new, shape in itertools.product(HARMFUL, SHAPES):
+
+class WithoutCluster(unittest.TestCase):
+    def test_unchanged_code_keeps_the_winner(self) -> None:
+        for shape in SHAPES:
+            with self.subTest(**shape):
+                assert (pause := pause_of(case := Case(OLD, OLD, **shape))) is None, pause
+                assert {*case.winners} == {0} and case.ran == ["step-quote"], case
+
+    def test_a_changed_branch_pauses_the_task_before_the_loser_wins_or_new_code_runs(self) -> None:
+        for new, shape in itertools.product(CHANGES, SHAPES):
             with self.subTest(new=new, **shape):
-                assert "`limit` has lost a race to `step-quote`" in (pause_of(case := Case(OLD, new, **shape)) or "")
-                assert {*case.winners} == {0}, case
+                assert "`patched`" in (pause_of(case := Case(OLD, new, **shape)) or "")
+                assert case.ran == ["step-quote"] and (new[0] == "step-price" or {*case.winners} == {0}), case
 
     def test_a_shortened_loser_pauses_the_task(self) -> None:
         for shape in SHAPES:
             with self.subTest(**shape):
-                case = Case(("nap", "step-first limit"), ("nap", "step-first"), **shape)
-                assert "`step-first` wins a race against `nap`" in (pause_of(case) or "")
+                pause = pause_of(Case(("nap", "step-first limit"), ("nap", "step-first"), **shape)) or ""
+                assert "`first` decides a race" in pause or "without reaching the stored step" in pause, pause
 
     def test_a_loser_that_continues_must_lose_each_of_its_races(self) -> None:
         case = Case(("step-one", "step-two"), ("step-one", "nap step-two"))
         assert "`limit` has lost a race to `step-two`" in (pause_of(case, races.relay_race) or "")
         assert {*case.winners} == {0}, case
 
-    def test_a_gather_after_a_race_may_gain_a_step(self) -> None:
-        for old in (OLD, ("step-a step-b", "step-c nap-d"), ("call-a nap-b", "call-c step-d")):
-            for added, place in itertools.product(("step-new", "call-new", "nap-new"), range(4)):
-                new, (branch, is_last) = [*old], divmod(place, 2)
-                new[branch] = f"{old[branch]} {added}" if is_last else f"{added} {old[branch]}"
-                with self.subTest(new=new):
-                    assert (pause := pause_of(Case(old, (new[0], new[1]), "gather"))) is None, pause
+    def test_a_race_that_need_not_be_repeated_still_holds_back_its_loser(self) -> None:
+        with mock.patch.object(LocalStore, "read", without_requirements(LocalStore.read)):
+            for new in (("step-notice step-quote", "limit"), ("step-price", "limit"), ("step-quote", "limit-renamed")):
+                for join in ("cancel", "continue"):
+                    assert (pause := pause_of(case := Case(OLD, new, join))) is None, pause
+                    assert {*case.winners} == {0}, case
+            pause = pause_of(Case(OLD, ("step-quote nap", "limit"))) or ""
+        assert "`limit` has lost a race to `step-quote`" in pause and "`first`" in pause, pause
 
     def test_work_outside_of_steps_causes_no_pause(self) -> None:
         for join in ("cancel", "continue"):

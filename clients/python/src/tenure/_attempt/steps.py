@@ -46,7 +46,7 @@ class RunningStep:
 class Steps:
     """The steps of one attempt."""
 
-    __slots__ = ("_lock", "are_stored", "coroutines", "root", "running", "workflow")
+    __slots__ = ("_lock", "are_stored", "coroutines", "root", "running", "thread", "workflow")
 
     #: Creates a temporary engine that runs one step without storing it, for a host that has no engine. The package's
     #: ``__init__`` sets this to ``SingleStep``, which is in a higher layer and cannot be imported here.
@@ -64,6 +64,8 @@ class Steps:
         self.running: list[RunningStep] = []
         #: The asyncio task in which the task's function runs, if that function is ``async``.
         self.root: asyncio.Task[Any] | None = None
+        #: The thread in which the task's function runs, until that function has ended.
+        self.thread: int | None = None
 
     @property
     def are_active(self) -> bool:
@@ -133,6 +135,9 @@ class Steps:
                 await self.workflow.close(error)
             del error  # Its traceback has this frame, which would be a reference cycle.
 
+
+#: The steps on whose behalf the engine runs the current code, for example to submit a child.
+ENGINE: ContextVar[Steps] = ContextVar("tenure_engine")
 
 #: The step in which the current code runs, or ``None`` in the rest of the task's function. It is unset on a thread that
 #: was started without a copy of the context.

@@ -8,9 +8,10 @@ For ``KeyError("a")``, the form has the class's ``name`` (``builtins:KeyError``)
 attribute is a *part*: ``{"value": …}``, or ``{"error": …}`` or ``{"errors": […]}`` if it holds further exceptions.
 ``dump_error`` writes the form, and ``load_error`` reads it.
 
-Like the decoding of values, this only looks up classes in modules that are already imported, and runs no ``__init__``.
-A class that has moved is found by its qualified name. A class that cannot be found or instantiated gets a *stand-in*: a
-new class of the same name, derived from its nearest usable base.
+Like the decoding of values, this runs no ``__init__``, and finds classes with ``names.py``. An error whose class is not
+found cannot be read, because an ``except`` clause might miss it. A *stand-in* is a new class of the same name, derived
+from the nearest usable base. It serves for an error that cannot be instantiated, for a class that never had an
+importable name, and for an unknown cause.
 """
 
 from __future__ import annotations
@@ -24,9 +25,8 @@ from typing import Any, NoReturn
 from .._base.text import json_text
 from .._base.tokens import masked
 from . import models
-from .classes import moved_errors
 from .decoding import from_json
-from .names import find_class, is_imported, name_of
+from .names import find_class, name_of
 from .values import TAG, to_json
 
 
@@ -115,41 +115,14 @@ def _encode_error(error: BaseException, depth: int, part_max: int) -> dict[str, 
 
 
 def _check_classes(form: dict[str, Any]) -> None:
-    """Raise :class:`ValueError` if the class of an error, or of a member of its group, was renamed or removed.
-
-    With a stand-in, ``except`` could take another branch than in earlier attempts.
-    """
+    """Raise :class:`ValueError` if the class of an error, or of a member of its group, cannot be found."""
     # `classes` has the error's class and then its bases, without those that the writer could not find by name.
     own = form["classes"][0]
-    if find_class(own) is None and is_imported(own):
-        raise ValueError(f"the class `{own}` does not exist")
-    # This is called only for its error, in case the class has moved to an uncertain place.
-    _class_named(own, form["classes"])
+    if find_class(own) is None:
+        raise ValueError(f"the class `{own}` does not exist, or its module is not imported at the top")
     if any(name.endswith(":BaseExceptionGroup") for name in form["classes"]):
         for member in (it for part in form["args"] for it in part.get("errors", ())):
             _check_classes(member)
-
-
-def _class_named(name: str, stored: list[str]) -> type | None:
-    """Find the class ``name``, one of the ``stored`` classes of an error, even if it has moved to another module.
-
-    Returns ``None`` if there is none. Raises :class:`ValueError` if it may have moved, but no single class fits.
-    """
-    if found := find_class(name):
-        return found
-    # A class counts as moved only if its old module is not imported. The other stored classes are no candidates,
-    # because a class may have the same name as one of its bases.
-    moved = [] if is_imported(name) else [cls for cls in moved_errors(name) if name_of(cls) not in stored]
-    if not moved:
-        return None
-
-    # A replacement for the error's own class, which is the first, must derive from all the stored bases that this
-    # process can find.
-    bases = [*filter(None, map(find_class, stored[1:]))] if name == stored[0] else []
-    fitting = [cls for cls in moved if all(issubclass(cls, base) for base in bases)]
-    if len(fitting) != 1:
-        raise ValueError(f"the class `{name}` does not exist, and may have become `{name_of(moved[0])}`")
-    return fitting[0]
 
 
 def _decode_error(form: dict[str, Any]) -> BaseException:
@@ -165,7 +138,7 @@ def _decode_error(form: dict[str, Any]) -> BaseException:
 
     # Try the error's own class and then its bases, until one can be found and instantiated.
     for name in form["classes"]:
-        cls = _class_named(name, form["classes"])
+        cls = find_class(name)
         if cls is None or BaseException not in cls.__mro__:
             continue
         with suppress(Exception):

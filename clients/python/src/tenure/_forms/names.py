@@ -1,11 +1,14 @@
 """The names under which encoded values refer to the classes of an application, such as ``shop:Order``.
 
-A name is only looked up in modules that are already imported, so data from the network never causes an import.
+A name is only looked up in modules that the application has imported, so data from the network never chooses an import.
+A lazy import (PEP 810) counts, and is completed when its class is needed.
 """
 
 from __future__ import annotations
 
+import importlib
 import sys
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -32,6 +35,8 @@ def exact_class(name: str) -> type | None:
 def imported_class(name: str) -> type | None:
     """Return the class with this name, if its module is imported."""
     module, _, path = name.partition(":")
+    if module not in sys.modules:
+        _complete_lazy_imports(module)
     return _class_in(_module(module), path)
 
 
@@ -50,17 +55,20 @@ def find_class(name: str) -> type | None:
     return classes.pop() if len(classes) == 1 else None
 
 
-def is_imported(name: str) -> bool:
-    """Return true if this process has imported the module in the name of a class."""
-    return name.partition(":")[0] in (module_name("__main__"), *sys.modules)
-
-
 def module_name(name: str) -> str:
     """Return the name under which other processes import a module of this one."""
     if name != "__main__":
         return name
     main = sys.modules[name]
     return str(main.__spec__.name if main.__spec__ else Path(getattr(main, "__file__", name)).stem)
+
+
+def _complete_lazy_imports(module: str) -> None:
+    """Import this module and the packages around it, as far as the application has named them in lazy imports."""
+    for lazy in sorted(getattr(sys, "lazy_modules", ())):
+        if f"{module}.".startswith(f"{lazy}."):
+            with suppress(ImportError):
+                importlib.import_module(lazy)
 
 
 def _class_in(module: ModuleType | None, path: str) -> type | None:

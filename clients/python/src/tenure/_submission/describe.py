@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
+from .._attempt.context import refuse_outside_step
 from .._calls.options import fields_of, given, merged
 from .._forms.expected import Placeholder
 from .._forms.foreign import NO_ARGUMENTS, plain_input
@@ -47,6 +48,8 @@ def describe(
     """
     new, from_decorator = resolve(call, nodes, way)
     explicit = given(options)
+    if way in ("task", "job") and not explicit.get("key"):
+        refuse_outside_step(new["kind"])
     headers = {**from_decorator.get("headers", {}), **explicit.get("headers", {})}
     shown = shown or call
     for hook in SUBMIT_HOOKS:

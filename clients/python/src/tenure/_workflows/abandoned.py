@@ -1,21 +1,21 @@
-"""The waits for signals that the function no longer awaits, because it has cancelled them or they were removed.
+"""The waits for signals that the function no longer awaits, because it has cancelled or skipped them.
 
-Suppose that a branch waits for the signal ``item``, and the function cancels that branch, or a deployment removes it.
+Suppose that a branch waits for the signal ``item``, and the function cancels that branch, or a checkpoint skips it.
 The wait stays open in the cluster, and would take a signal that a later wait expects. So the attempt *withdraws* it
 before any new work, and before it sleeps, restarts or returns. A signal that the wait has taken returns to its place in
 the queue. If the function reaches the wait after all, the wait begins again and takes the same signal.
 
 An attempt *reaches* a wait when the function comes to it. Two kinds of waits are withdrawn:
 
-* This attempt has reached the wait, and the function has then *cancelled* it. ``_cancelled`` lists these waits. The
-  exception is a wait whose signal an earlier attempt has acted on (``_earlier_attempt_used_signal``).
+* This attempt has reached the wait, and the function has then *cancelled* it. ``_cancelled`` lists these waits.
 * The wait is a *leftover*: an earlier attempt began it, this attempt has not reached it, and it is *unreceived*.
 
 Unreceived means that the wait is still open, or that no code can have acted on its signal. The cluster decides this.
 When a wait takes a signal, the cluster notes the task's last step and the first attempt that can see the signal. The
 signal counts as received once the task reaches a further step, or an attempt after that one begins.
 
-``noting`` and ``note_cancelled`` collect the cancelled waits, and ``withdraw`` withdraws both kinds.
+``noting`` and ``note_cancelled`` collect the cancelled waits, and ``withdraw`` withdraws both kinds. Nothing is
+withdrawn while the attempt has missed a step (``missed.py``), so that the earlier code finds its waits unchanged.
 
 A wait is a step, and its *record* is that step as the cluster has stored it. ``records`` is the attempt's copy of all
 records, and ``store`` sends requests about them. ``records.unreceived`` has the waits that the cluster reported as
@@ -30,8 +30,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from .deployments import began_since
-from .records import Records, Store, has_ended
+from .records import Records, Store
 
 if TYPE_CHECKING:
     from .operations import Operations
@@ -73,6 +72,8 @@ class AbandonedWaits:
 
     def withdraw(self) -> None:
         """Withdraw all abandoned waits. This blocks, and each attempt can repeat it."""
+        if self._operations.missed:
+            return
         self.withdraw_cancelled()
         with self._lock:
             for name in sorted(self._leftover_waits()):
@@ -81,36 +82,17 @@ class AbandonedWaits:
     def withdraw_cancelled(self) -> None:
         """Withdraw the waits that this attempt has cancelled, in the order of their cancellation."""
         with self._lock:
-            while self._cancelled:
+            while self._cancelled and not self._operations.missed:
                 # An attempt that is ending or stopping cancels all its waits, even those whose signals an earlier
                 # attempt has received. Such waits must not be withdrawn, so these two calls raise.
                 self._operations.raise_if_ending()
                 self._operations.raise_if_stopped()
-                if not self._earlier_attempt_used_signal(self._cancelled[0]):
-                    self._withdraw(self._cancelled[0], is_cancelled=True)
+                self._withdraw(self._cancelled[0], is_cancelled=True)
                 del self._cancelled[0]
 
     def _leftover_waits(self) -> frozenset[str]:
         """Return the unreceived waits of earlier attempts that this attempt has not reached."""
         return self._records.unreceived - self._operations.names
-
-    def _earlier_attempt_used_signal(self, name: str) -> bool:
-        """Return true if an earlier attempt has used the signal of this cancelled wait, so that it must not be freed.
-
-        Suppose that an attempt received the signal ``item``, and then ran the step ``ship``. After a deployment, the
-        new code cancels that wait and never comes to ``ship``. Withdrawing the wait would deliver the item twice.
-
-        The evidence is a step like ``ship``: it began after the end of the wait, and this attempt has not reached it.
-        """
-        record = self._records.get(name)
-        if record is None or not has_ended(record):
-            return False  # The wait has taken no signal.
-        if name in self._records.unreceived:
-            return False  # The cluster knows that no code has acted on the signal.
-        # `left_out` returns the steps of earlier attempts that this attempt has not reached, except those that a
-        # checkpoint or a replay lets it skip.
-        missing_steps = self._records.left_out(self._operations.names)
-        return any(began_since(step, record) for step in missing_steps)
 
     def _withdraw(self, name: str, *, is_cancelled: bool) -> None:
         """Withdraw one wait in the cluster, and forget its record unless the cluster still has the wait."""

@@ -19,7 +19,6 @@ same way. The cluster refuses the step if that leaves out a former child with fi
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -123,11 +122,6 @@ class Children:
         the current time.
         """
         (child,), (call,) = self._store.children(record), self._calls
-        # Warn if the stored child has another input than the call. The names of its arguments are in its headers, so
-        # without those, a call with keyword arguments cannot be compared.
-        if "input" in child and ("headers" in child or not call.kwargs) and places_of([child], [call]) == [None]:
-            text = "the step `%s` returns the outcome of %s, although the code now gives another child"
-            logging.getLogger("tenure").warning(text, self._name, _shown(child))
         outcome = _child_outcome(self._name, child, call.kind)
         if isinstance(outcome, ChildFailed):
             raise outcome
@@ -142,7 +136,7 @@ class Children:
         return places
 
     def _pause_for_difference(self, difference: str) -> Suspended:
-        remedy = "give it the same inputs in each attempt, and submit any further children in a step with another name"
+        remedy = "give it the same inputs in each attempt, or put the change behind `patched`"
         return Suspended(self._name, f"the step `{self._name}` has begun with {difference}; {remedy}")
 
 

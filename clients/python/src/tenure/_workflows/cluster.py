@@ -17,7 +17,6 @@ leave them out of the next response.
 
 from __future__ import annotations
 
-import json
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -106,14 +105,13 @@ class ClusterStore(TaskRequests):
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         return self._change_step(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})
 
-    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> None:
         # A race is open if one of the losers may still return to the function, because its branch was not cancelled.
         body = {"fence": self._attempt.fence, "name": name, "losers": losers, "is_open_race": is_open}
         try:
             self._send_until_answered("POST", f"{self._path}/win", body)
         except TenureError as error:
             raise _pause_or_stop("", f"the race that the step `{name}` has won cannot be stored", error) from None
-        return True
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         # With this id, the cluster can tell whether an attempt before version 11 has queued the signal again.
@@ -151,11 +149,11 @@ class ClusterStore(TaskRequests):
         """
         listed, only = record["children"].get("tasks"), record["children"].get("only")
         is_summary = listed is None and bool(only)
-        members = listed or ([_with_short_input(only)] if is_summary else self._read_job_members(record["children"]))
+        members = listed or ([only] if is_summary else self._read_job_members(record["children"]))
         if not has_ended(record):
             return list(members)
         children = list(with_whole_outputs(self._connect(), members))
-        # The children are cached if reading them took further requests. A summary is not cached, because it may lack
+        # The children are cached if reading them took further requests. A summary is not cached, because it lacks
         # the input, which a `map` needs.
         if not is_summary and children != listed:
             self._cache.put_children(self._attempt.task, self._snapshot, record, children)
@@ -235,15 +233,6 @@ def _describe_child(child: NewChild, options: Mapping[str, Any]) -> dict[str, An
     # This header describes the bytes of the input, so it must come from the same child.
     header = {name: value for name, value in child.former.get("headers", {}).items() if name == HEADER}
     return {**new, "payload_text": text, "headers": {**own_headers(new.get("headers", {})), **header}}
-
-
-def _with_short_input(child: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Add the input to a child whose summary contains all of it. A truncated summary is not valid JSON."""
-    try:
-        json.loads(child.get("summary", ""))
-    except ValueError:
-        return child
-    return {"input": child["summary"], **child}
 
 
 def _error_for_failed_change(name: str, kind: str, error: TenureError) -> BaseException:

@@ -34,7 +34,6 @@ from .._forms.fields import value_of
 from .._forms.values import dumps
 from ..attempts import Attempt
 from ..errors import Mistake
-from ..steps._mistakes import warn
 from ..tasks import task_of
 from .failures import error_fields
 from .records import VALUE_MAX
@@ -137,8 +136,8 @@ class CodeRun:
         return self._thread
 
 
-def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, Any], own: Mapping[str, Any]) -> None:
-    """Reject or warn of options that would have no effect on a step.
+def check_code(name: str, function: Any, kwargs: Mapping[str, Any], own: Mapping[str, Any]) -> None:
+    """Reject options that would have no effect on a step.
 
     ``kwargs`` are the keyword arguments for the function, and ``own`` has the step's options from ``with_options``.
     """
@@ -156,7 +155,15 @@ def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, 
         declared = {**task._declared, "retry_on": task.retry_on, "pause_on": task.pause_on or None}
         if ignored := ", ".join(option for option, it in declared.items() if it is not None and option not in own):
             remedy = "run it as a child with `call`, or give the step its own options with `with_options`"
-            warn(attempt, f"the step `{name}` runs `{task.kind}` without the {ignored} of its decorator; {remedy}")
+            raise Mistake(f"the step `{name}` would run `{task.kind}` without the {ignored} of its decorator; {remedy}")
+
+
+def is_in_transaction() -> bool:
+    """Return true if this thread is inside an ``atomic`` block of Django, other than a test case's block."""
+    if "django.db" not in sys.modules or not sys.modules["django.conf"].settings.configured:
+        return False
+    connections = sys.modules["django.db"].connections.all(initialized_only=True)
+    return any(not block._from_testcase for it in connections for block in it.atomic_blocks)
 
 
 def is_wrong_call(code: partial[Any], error: Exception) -> bool:

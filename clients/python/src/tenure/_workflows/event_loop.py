@@ -1,46 +1,39 @@
 """Inspection of ``asyncio``, which has no public way to tell what is ready to run, or what a task awaits.
 
 Suppose that one branch of a function waits for a signal, while another awaits an HTTP request outside of any step.
-Suspending the attempt would cut that request off. So the engine of workflows reads private attributes of the event loop
-to decide whether the function can still make progress.
+Suspending the attempt would cut that request off. So the engine of workflows looks at the event loop to decide whether
+the function can still make progress.
 
-The public functions answer three questions:
+Here, *task* and *branch* both mean an asyncio task of the function. A branch is one of these:
 
-* Is any code of the attempt ready to run (``activity_of``)?
-* Does the function have *foreign* work, which is work outside of steps (``has_foreign_work``)? In the example, the
-  asyncio task of the HTTP request is *busy*, because it awaits work of its own. The task that waits for the signal is
-  ``resting``: it waits in a step or a similar operation. A third task that only *joins* these two, as ``gather`` does,
-  is neither. Timers count, too: ``asyncio.sleep``, and all other timers, which are taken for timeouts.
-* Which tasks race with each other in an ``as_completed`` or a ``wait`` (``is_racing``, ``rivals_of``)?
+* It is *resting* in a step, a wait or a similar operation.
+* It *joins* other branches, as ``gather`` does.
+* It *queues* at a semaphore, a lock, an event or a queue that a resting branch has in a variable.
+* It is *busy* if it awaits anything else, like the HTTP request.
 
-In this file, *task* and *branch* both mean an asyncio task of the function. ``state.steps.root`` is the task that runs
-the function itself, and ``state.host.asyncio_tasks`` returns the tasks that it has started. Attempts can share an event
-loop, so the context variable ``CURRENT`` tells to which attempt a callback belongs. ``STEP`` is set if the callback
-belongs to the code of a step.
+*Foreign* work is a busy branch, or a timer outside of steps. Every timer other than an ``asyncio.sleep`` is taken for a
+timeout.
 
-In ``asyncio``, a *handle* is a scheduled callback. A loop keeps the handles that are ready to run in ``_ready``, and
-its timers in ``_scheduled``. A task keeps the future that it awaits in ``_fut_waiter``. Our ``calls_of`` yields the
-frames of a task's nested coroutines, and ``callbacks_of`` the callbacks of a future, each with its context.
+Attempts can share an event loop, so the context variable ``CURRENT`` tells to which attempt a callback belongs.
+``STEP`` is set if it belongs to the code of a step. A loop keeps the callbacks (*handles*) that are ready to run in
+``_ready``, and its timers in ``_scheduled``. A task keeps the future that it awaits in ``_fut_waiter``.
 """
 
 from __future__ import annotations
 
 import asyncio
 import enum
-import inspect
 import sys
-from collections.abc import Collection, Iterable, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection, Iterator
+from contextvars import Context
+from types import FrameType
+from typing import Any
 
 from .._attempt.context import CURRENT
 from .._attempt.state import state_of
 from .._attempt.steps import STEP
 from ..attempts import Attempt
 from ..steps._coroutines import TURNS
-from .stacks import callbacks_of, calls_of, without_queued
-
-if TYPE_CHECKING:
-    from .operations import Operation
 
 
 class Activity(enum.IntEnum):
@@ -84,32 +77,24 @@ def has_busy_branch(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) ->
     """Return true if some task can continue independently of the ``resting`` ones. A timeout does not count."""
     if any(map(_ends_sleep, _timers_of(attempt))):
         return True
-    state = state_of(attempt)
-    others = {task for task in (state.steps.root, *state.host.asyncio_tasks(attempt)) if task and task not in resting}
-    busy = set(filter(_is_busy, others))
-    # A task that only queues behind a resting one, for example at a semaphore, cannot continue. `without_queued`
-    # removes such tasks from `busy`. It also gets the tasks that are not busy, because they may hold locks, too.
-    return bool(busy and without_queued(busy, resting, others - busy))
+    if not (waiting := [*filter(_awaits_own_work, _other_tasks(attempt, resting))]):
+        return False
+    variables = {id(value) for task in resting for frame in _frames_of(task) for value in frame.f_locals.values()}
+    return any(variables.isdisjoint(map(id, _awaited_primitives(task))) for task in waiting)
+
+
+def awaits_first(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) -> bool:
+    """Return true if a branch awaits the first of several tasks, in ``as_completed`` or ``wait(FIRST_COMPLETED)``."""
+    for task in _other_tasks(attempt, resting):
+        for frame in _frames_of(task):
+            if _name_of(frame) in _JOINS and frame.f_locals.get("return_when") in (None, asyncio.FIRST_COMPLETED):
+                return True
+    return False
 
 
 def timeouts_of(attempt: Attempt) -> list[asyncio.TimerHandle]:
     """Return the pending timers of the function that do more than end a sleep."""
     return [timer for timer in _timers_of(attempt) if not _ends_sleep(timer)]
-
-
-def limits_foreign_future(attempt: Attempt, timer: Any) -> bool:
-    """Return true if a timeout may belong to a future that is not a task, such as one from ``run_in_executor``."""
-    callback, state = timer._callback, state_of(attempt)
-    # Collect the futures that the timer limits. `as_completed` keeps them in an attribute of its iterator or in a
-    # closure, depending on the Python version. `wait` and `wait_for` keep them in local variables.
-    futures = [*getattr(getattr(callback, "__self__", None), "_todo", ())]
-    if getattr(callback, "__qualname__", "").startswith("as_completed."):
-        futures += inspect.getclosurevars(callback).nonlocals.get("todo", ())
-    for task in filter(None, (state.steps.root, *state.host.asyncio_tasks(attempt))):
-        for _, frame in calls_of(task):
-            if frame.f_globals.get("__name__") == "asyncio.tasks" and frame.f_locals.get("timeout_handle") is timer:
-                futures += frame.f_locals.get("fs") or [frame.f_locals["fut"]]
-    return not all(future.done() or _is_join(future) for future in futures)
 
 
 def is_cancelled_at_rest(task: Any) -> bool:
@@ -118,25 +103,14 @@ def is_cancelled_at_rest(task: Any) -> bool:
     return bool(getattr(task, "_must_cancel", False) or (awaited is not None and awaited.cancelled()))
 
 
-def is_racing(task: object) -> bool:
-    """Return true if ``as_completed`` or ``wait(FIRST_COMPLETED)`` awaits this task."""
-    return any(_is_race_callback(callback) for callback, _ in callbacks_of(task))
-
-
-def rivals_of(winner: Operation, operations: Iterable[Operation]) -> list[Operation]:
-    """Return the operations whose tasks race with the winner's task in an ``as_completed`` or a ``wait``."""
-    if not (races := [callback for callback, _ in callbacks_of(winner.task) if _is_race_callback(callback)]):
-        return []
-    others = (it for it in operations if it is not winner)
-    return [it for it in others if any(callback in races for callback, _ in callbacks_of(it.task))]
-
-
-def _is_race_callback(callback: Any) -> bool:
-    """Return true if ``as_completed`` or ``wait(FIRST_COMPLETED)`` has added this callback to a task."""
-    owner = getattr(callback, "__qualname__", "").partition(".")[0]
-    if owner == "_wait":
-        return inspect.getclosurevars(callback).nonlocals.get("return_when") == "FIRST_COMPLETED"
-    return owner in ("as_completed", "_AsCompletedIterator")
+def context_of(task: Any) -> Context:
+    """Return the context variables of a task."""
+    if hasattr(task, "get_context"):
+        context: Context = task.get_context()
+        return context
+    # Before Python 3.12, only the callback that will wake a waiting task shows its context.
+    callbacks = getattr(getattr(task, "_fut_waiter", None), "_callbacks", None) or ()
+    return next((context for wake, context in callbacks if getattr(wake, "__self__", None) is task), Context())
 
 
 def _timers_of(attempt: Attempt) -> Iterator[asyncio.TimerHandle]:
@@ -152,30 +126,58 @@ def _ends_sleep(timer: Any) -> bool:
     return getattr(timer._callback, "__name__", "") == "_set_result_unless_cancelled"
 
 
-def _is_busy(task: asyncio.Task[Any]) -> bool:
-    """Return true if a task runs or awaits work of its own, rather than only other tasks."""
+def _other_tasks(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) -> Iterator[asyncio.Task[Any]]:
+    """Yield the unfinished branches that are not ``resting``."""
+    state = state_of(attempt)
+    for task in {state.steps.root, *state.host.asyncio_tasks(attempt)}:
+        # The code of a step may leave a task behind, such as the reader of a connection. That is not a branch.
+        if task and task not in resting and not task.done() and context_of(task).get(STEP) is None:
+            yield task
+
+
+def _awaits_own_work(task: asyncio.Task[Any]) -> bool:
+    """Return true if a task runs, or awaits anything but other tasks."""
     awaited = getattr(task, "_fut_waiter", None)
-    # The code of a step may leave a task behind, such as the reader of a connection. That is not the function's work.
-    # Such a task has `STEP` set in the context of the callback that will wake it.
-    if task.done() or any(context.get(STEP) for _, context in callbacks_of(awaited)):
-        return False
     return awaited is None or not (_is_join(awaited) or _is_in_join(task))
 
 
+def _awaited_primitives(task: asyncio.Task[Any]) -> list[object]:
+    """Return the semaphore, lock, event or queue at which a task waits, and those that it is built from."""
+    return [
+        it.f_locals.get("self") for it in _frames_of(task) if _name_of(it)[0] in ("asyncio.locks", "asyncio.queues")
+    ]
+
+
 def _is_join(future: Any) -> bool:
-    """Return true if a future only stands for other tasks: it is a task, a ``shield`` or a ``gather`` of such."""
+    """Return true if a future only stands for other tasks: it is a task, or a ``gather`` of such."""
     if children := getattr(future, "_children", ()):
         return all(it.done() or _is_join(it) for it in children)
-    is_shield = any(getattr(it, "__qualname__", "").startswith("shield.") for it, _ in callbacks_of(future))
-    return is_shield or isinstance(future, asyncio.Task)
+    return isinstance(future, asyncio.Task)
 
 
 def _is_in_join(task: asyncio.Task[Any]) -> bool:
     """Return true if a task awaits other tasks in a ``TaskGroup``, in ``wait`` or in ``as_completed``."""
-    calls = [(frame.f_globals.get("__name__"), frame.f_code.co_name) for _, frame in calls_of(task)]
-    if sys.version_info < (3, 12) and calls[-1:] == [("asyncio.tasks", "wait_for")]:  # It awaits another task.
-        return True
-    return any(module == "asyncio.taskgroups" or (module, name) in _JOINS for module, name in calls)
+    frames = [*_frames_of(task)]
+    # Before Python 3.12, `wait_for` is built like `wait`. Both may also await other futures, such as an executor's.
+    waits = ("_wait", "wait_for") if sys.version_info < (3, 12) else ("_wait",)
+    if frames and _name_of(frames[-1]) in [("asyncio.tasks", it) for it in waits]:
+        variables = frames[-1].f_locals
+        return all(it.done() or _is_join(it) for it in variables.get("fs") or [variables["fut"]])
+    return any(module == "asyncio.taskgroups" or (module, name) in _JOINS for module, name in map(_name_of, frames))
+
+
+def _frames_of(task: asyncio.Task[Any]) -> Iterator[FrameType]:
+    """Yield the frames of a task's nested coroutines, from the outermost one."""
+    coroutine: Any = task.get_coro()
+    coroutine = getattr(coroutine, "_coroutine", coroutine)  # The loop of a worker wraps it.
+    while frame := getattr(coroutine, "cr_frame", None):
+        yield frame
+        coroutine = coroutine.cr_await
+
+
+def _name_of(frame: FrameType) -> tuple[str, str]:
+    """Return the module and the function of a frame."""
+    return str(frame.f_globals.get("__name__")), frame.f_code.co_name
 
 
 #: The coroutines in which ``wait`` and ``as_completed`` await other tasks.

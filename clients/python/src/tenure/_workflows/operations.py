@@ -40,16 +40,16 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._attempt.state import state_of
-from .._attempt.steps import STEP
+from .._attempt.steps import ENGINE, STEP
+from .._base.clock import now
 from .._calls.retries import members_of, message_of
 from ..attempts import Attempt
-from ..errors import Fatal, Mistake, Stopped
+from ..errors import Mistake, Stopped
 from ..steps._coroutines import Notifier, in_thread, pass_turns
-from ..steps._mistakes import SLIPS, warn
+from ..steps._mistakes import warn
 from ..steps.errors import StepAborted, StepFailed, Suspended
-from .deployments import Deployments
-from .dropped_signals import Progress
-from .event_loop import is_cancelled_at_rest, is_racing
+from .event_loop import awaits_first, is_cancelled_at_rest
+from .missed import Missed
 from .races import Races
 from .records import Record, Records, Store, check_name
 from .sequencer import Sequencer
@@ -76,10 +76,10 @@ class Operations:
         # The steps that the function has reached, compared with earlier attempts.
         #: The names of the steps that this attempt has reached.
         self.names: set[str] = set()
-        #: Tracks the steps that a new version of the code has added in front of stored steps.
-        self.deployments = Deployments(store, records, self.names)
         #: The races that the function has decided. Later attempts must see the same winners.
         self.races = Races(store, records, self.names)
+        #: The stored steps and races that the function must come to before it does anything new.
+        self.missed = Missed(records, self.races, self.names)
 
         # The open operations.
         self.active: set[Operation] = set()
@@ -95,8 +95,6 @@ class Operations:
         # The outcomes that the function has received.
         #: The value of ``changes`` when an operation last returned its outcome.
         self.last_return = 0
-        #: The last outcomes that the function has received, for the checks in ``dropped_signals.py``.
-        self.progress = Progress()
         #: True unless the last outcome that the function has seen lacks a number. Without one, the next attempt may
         #: get that outcome at another point.
         self.is_ordered = True
@@ -149,10 +147,10 @@ class Operations:
         with self._lock:
             return {operation.task for operation in (*self.active, *self.parked) if operation.task}
 
-    def open_names(self) -> list[str]:
-        """Return the names of the open operations."""
-        with self._lock:
-            return [operation.name for operation in (*self.active, *self.parked)]
+    def busy_limit(self) -> float:
+        """Return the time in seconds for which the attempt waits for work outside of steps, before the task pauses."""
+        # The pause must come before the time limit, which would fail the attempt and name no cause.
+        return min(BUSY_MAX, max(self.state.assignment.deadline - now(), 0) / 2)
 
     def move(self, operation: Operation, *, is_active: bool = False, awaits: str | None = None) -> None:
         """Make an operation active, or park it until the step ``awaits`` is ready. With neither argument, remove it."""
@@ -250,11 +248,10 @@ class Operations:
                 f"; the code of the step `{self.interrupted_step}` was cancelled, and a resume runs it again"
             )
 
-    def note_race_losers(self, left: Iterable[Operation] = (), *, may_pause: bool = True) -> None:
+    def note_race_losers(self, left: Iterable[Operation] = ()) -> None:
         """Note the operations that have lost to the last outcome. ``left`` are those that the function has left behind.
 
-        They are stored before the next new work, so that later attempts keep the winner. If an earlier attempt saw
-        another winner, a pause becomes the ending, unless ``may_pause`` is false.
+        They are stored before the next new work, so that later attempts keep the winner.
         """
         try:
             sequencer = self.sequencer()
@@ -262,17 +259,13 @@ class Operations:
             return  # Blocking code has no event loop, and so no races.
         for operation in left:
             sequencer.note_loser(operation)
-        sequencer.note_race_losers(may_pause=may_pause)
+        sequencer.note_race_losers()
 
     async def close(self, error: BaseException | None) -> None:
         """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
         self.is_closed, self.has_failed = True, error is not None
-        if error is None or isinstance(error, Fatal):
+        if error is None or isinstance(error, Exception):
             self.note_race_losers([*self.active, *self.parked])
-        elif isinstance(error, Exception):
-            # These losers are stored only if the error turns out to be final. An error also ends the other branches of
-            # a `gather`, which then look like losers, so a contradiction does not replace the error with a pause.
-            self.note_race_losers([*self.active, *self.parked], may_pause=False)
         try:
             if self.parked:
                 await pass_turns()  # The function may have cancelled them just now.
@@ -309,6 +302,7 @@ class Operation:
         self._state = operations.state
         self.is_new = is_new
         self._has_code = has_code
+        self.returns_handle = returns_handle
         #: The step in whose code this operation was called. Such nesting is a mistake.
         self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
         self._sequencer = operations.sequencer() if is_async else None
@@ -320,8 +314,6 @@ class Operation:
         self.kind: str | None = None
         #: The names for which it waits, if it is a wait for signals.
         self.sources: Collection[str] = ()
-        #: The last outcomes that the function had received when this operation began.
-        self.progress = operations.progress
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
         #: The logical time (``Operations.changes``) at which it began.
@@ -398,7 +390,7 @@ class Operation:
         # The function receives the outcome now. Record the logical time, by which later cancellations are judged.
         self._operations.last_return = self._operations.changes
         if self.ordered_by is not None:
-            self._operations.races.received.setdefault(self.ordered_by, self._operations.changes)
+            self._operations.races.received.add(self.ordered_by)
         # A replay repeats the failed steps that were open together, so extend this step's period to the present.
         if error is not None:
             self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
@@ -408,7 +400,7 @@ class Operation:
 
     async def request(self, function: Callable[..., T], /, *args: Any) -> T:
         """Call a function that blocks."""
-        return await in_thread(function, *args) if self.is_async else function(*args)
+        return await in_thread(self._call, function, *args) if self.is_async else self._call(function, *args)
 
     async def change(self, function: Callable[..., Record], /, *args: Any) -> Record:
         """Call ``function``, which changes the step in the cluster, and keep the record that it returns.
@@ -416,8 +408,8 @@ class Operation:
         A cancellation waits for the response, so that the change is stored before anything that the function does next.
         """
         if not self.is_async:
-            return self._operations.records.note(function(*args))
-        # A wait is stored before the code beside it, so that later attempts can tell that the two were concurrent.
+            return self._operations.records.note(self._call(function, *args))
+        # A wait is stored before the code beside it, so that a replay can tell that the two were concurrent.
         answered = threading.Event()
         earlier_waits = self._operations.waits_in_flight.copy() if self._has_code else ()
         if self.kind in ("sleep", "signal"):
@@ -427,7 +419,7 @@ class Operation:
             try:
                 for request in earlier_waits:
                     request.wait()
-                return self._operations.records.note(function(*args))
+                return self._operations.records.note(self._call(function, *args))
             finally:
                 self._operations.waits_in_flight.discard(answered)
                 answered.set()
@@ -474,6 +466,13 @@ class Operation:
         if self._is_left_behind():
             raise _LeftBehind
 
+    def _call(self, function: Callable[..., T], /, *args: Any) -> T:
+        outer = ENGINE.set(self._state.steps)
+        try:
+            return function(*args)
+        finally:
+            ENGINE.reset(outer)
+
     def _is_left_behind(self) -> bool:
         # `steps.root` is the asyncio task of the function itself.
         return self._operations.is_closed and self.task not in (None, self._state.steps.root)
@@ -506,11 +505,10 @@ class Operation:
             self.awaits_turn = True
             await self._until_released()
             # The number 0 means that the cluster has not stored the order in which this step ended.
-            if order == 0 and is_racing(self.task):
+            if order == 0 and awaits_first(self._attempt, self._operations.tasks()):
                 warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACE_ADVICE}")
         if order is not None:
             self._operations.is_ordered = order > 0
-            self._operations.progress = self._operations.progress.after(order, self.kind)
 
     async def _until_released(self) -> None:
         self._operations.changed.notify()
@@ -614,6 +612,9 @@ def _cancellation_count(task: Any) -> int:
 #: The end of a message about work beside a wait.
 TIMEOUT_ADVICE = "give the wait its own `timeout`, use `first`, or put the work into a step"
 
+#: The longest time in seconds for which an attempt waits for work outside of steps.
+BUSY_MAX = 30.0
+
 #: The time in seconds from an ending until the worker stops the function. The shorter one applies if the function
 #: tries further steps.
 GRACE = 30.0
@@ -621,7 +622,7 @@ SHORT_GRACE = 2.0
 
 _SUSPENSION_FIELDS = ("step", "pause", "also", "needs_resume", "restart")
 #: The errors that wrong arguments of an operation cause.
-_WRONG_ARGUMENTS = (TypeError, ValueError, OverflowError, *SLIPS)
+_WRONG_ARGUMENTS = (TypeError, ValueError, OverflowError)
 _RACE_ADVICE = (
     "the next attempt may see another order, so decide a race with `first`, and await all steps with `gather`"
 )

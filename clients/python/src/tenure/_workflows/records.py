@@ -14,8 +14,7 @@ uses :class:`Records` in this order:
 A step is *reached* once the function has come to it. Its record can exist earlier, for example if a client has sent the
 signal of a wait in advance. ``record["is_reached"]`` comes from the cluster, and is true if any attempt has reached the
 step. A parameter called ``reached`` instead has only the names of the steps that the current attempt has reached. If
-the second attempt never reaches ``charge``, the code may have changed. The methods from ``has_unreached`` to
-``stop_expecting`` find such steps, and the caller decides what to do about them.
+the second attempt never reaches ``charge``, the code may have changed. ``missed.py`` has the rule for that case.
 
 Parallel steps must finish in the same order in every attempt. So the cluster gives each finished step an *end number*,
 ``record["end_order"]``: if ``south`` ends before ``north``, they get 1 and 2. This is independent of
@@ -37,7 +36,6 @@ import threading
 from collections import deque
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import takewhile
 from typing import Any, NamedTuple, Protocol
 
 from .._attempt.state import state_of
@@ -100,11 +98,8 @@ class Store(Protocol):
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         """Take back a wait for a signal. Unless it ``is_cancelled``, it keeps a signal that code has received."""
 
-    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
-        """Record that this finished step came before the ``losers`` in a wait for the first of several steps.
-
-        Returns false if the store cannot keep the losers.
-        """
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> None:
+        """Record that this finished step came before the ``losers`` in a wait for the first of several steps."""
 
     def undone_step(self, task: str, name: str) -> Record | None:
         """Return the step of another task that this task undoes."""
@@ -123,7 +118,7 @@ class Records:
         # What earlier attempts have done.
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
         self.earlier: list[Record] = []
-        #: The steps in ``earlier`` and in ``reopened``: all that an earlier attempt or the replayed task has passed.
+        #: The steps that an earlier attempt or the replayed task has passed, including reopened ones, but no patches.
         self._passed: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
@@ -142,14 +137,8 @@ class Records:
         self.has_checkpoint = attempt._checkpoint is not None
         #: The waits of earlier attempts that are open, or have a signal that no code has received.
         self.unreceived: frozenset[str] = frozenset()
-        #: The steps that a remedy, a replay or a withdrawal has opened again.
-        self.reopened: Collection[str] = ()
-        #: The waits for signals that a remedy has opened again.
-        self.discarded_waits: Collection[str] = ()
         #: In a replay: the children of the replayed task that its steps continue, by the names of these steps.
         self.former_children: Mapping[str, Mapping[str, Any]] = {}
-        #: The *markers*: steps that the package itself stores to record that the code has changed.
-        self.markers: tuple[Record, ...] = ()
 
         # The state of this attempt's contact with the store.
         #: True once the steps of earlier attempts are loaded, or if the task has none.
@@ -176,18 +165,15 @@ class Records:
                     self._keep(record)
 
             # Note what earlier attempts have done. This attempt is expected to reach their finished steps again.
-            self.earlier = [it for it in listed if _was_reached(it) and not _is_marker(it)]
+            self.earlier = [it for it in listed if _was_reached(it)]
             self.earlier.sort(key=lambda it: it.get("number", 0))
             ended = (it["name"] for it in self.earlier if it["name"] in self.orders)
             self._expected = deque(sorted((self.orders[name], name) for name in ended))
             self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
 
             # A reopened step is stored as pending, but is not marked as reached.
-            self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
-            self._passed = [*self.earlier, *(it for it in listed if it["name"] in self.reopened)]
-            # A withdrawn wait keeps its timeout (`until`), so a wait without one counts as opened by a remedy.
-            waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
-            self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
+            reopened = (it for it in listed if not it["is_reached"] and it["state"] == "pending")
+            self._passed = [it for it in (*self.earlier, *reopened) if not it.get("is_patch")]
 
             self.former_children = {it["name"]: it["former_children"] for it in listed if "former_children" in it}
             self.is_read = True
@@ -250,48 +236,18 @@ class Records:
         failures = (it.get("after_failure_of") for it in self._passed if it["name"] not in reached)
         return any(name is None or name not in received or not _has_succeeded(self.get(name)) for name in failures)
 
-    def left_out(self, reached: Container[str]) -> list[Record]:
-        """Return the earlier steps that are not ``reached``, unless a replay or a checkpoint explains that."""
-        if self.has_checkpoint:
-            return []
-        # `attempt` is the last attempt that changed the step. A replay resets it to 0.
-        return [it for it in self.earlier if it["name"] not in reached and it.get("attempt")]
-
-    def ended_but_unreached(self, reached: Container[str]) -> list[Record]:
-        """Return the earlier steps that have end numbers and are not ``reached``, except withdrawn waits."""
+    def next_expected(self, reached: Container[str], *, before: float) -> str | None:
+        """Return the first expected step that is not ``reached``, if its end number is below ``before``."""
         with self._changing:
-            names = (it["name"] for it in self.earlier if it["name"] not in reached)
-            return [self._by_name[name] for name in names if self.orders.get(name)]
-
-    def may_be_skipped_by_replay(self, record: Record) -> bool:
-        """Return true if a replay has kept this finished step, and repeats a step that ended before it."""
-        # A replay resets `attempt` to 0 in the steps that it keeps. A step that it repeats leaves a gap in the end
-        # numbers: if this step has the number 3, and only 1 and 3 are known, step 2 runs again.
-        return not record.get("attempt") and not self._end_numbers.issuperset(range(1, record["end_order"] + 1))
-
-    @property
-    def has_end_numbers(self) -> bool:
-        """True if the cluster has numbered the end of a step. A step from before version 10 has no number."""
-        return any(self.orders.copy().values())  # A copy, because another thread may add a step.
-
-    def last_before(self, marker: Record | None) -> Record | None:
-        """Return the last step that earlier attempts have begun before ``marker``, or the very last without one."""
-        return next((it for it in reversed(self.earlier) if marker is None or it["number"] < marker["number"]), None)
-
-    def unreached(self, reached: Container[str], *, before: float) -> list[Record]:
-        """Return the expected steps that are not ``reached`` and have an end number below ``before``, in that order."""
-        with self._changing:
-            # Each item is `(end number, name)`. Drop the reached steps at the front, so that no later call visits them.
             while self._expected and self._expected[0][1] in reached:
                 self._expected.popleft()
-            earlier = takewhile(lambda it: it[0] < before, self._expected)
-            return [self._by_name[name] for _, name in earlier if name not in reached]
+            return self._expected[0][1] if self._expected and self._expected[0][0] < before else None
 
-    def stop_expecting(self, names: Collection[str]) -> None:
-        """Stop expecting the function to reach these steps, so that :meth:`unreached` leaves them out."""
-        if names:
-            with self._changing:
-                self._expected = deque(it for it in self._expected if it[1] not in names)
+    def stop_expecting(self, *, before: float) -> None:
+        """Stop expecting the function to reach the steps whose end numbers are below ``before``."""
+        with self._changing:
+            while self._expected and self._expected[0][0] < before:
+                self._expected.popleft()
 
     def _keep(self, record: Record) -> None:
         """Save a record, unless its step is already known to have ended."""
@@ -303,8 +259,6 @@ class Records:
                 self.orders[name] = record.get("end_order") or 0
                 self._end_numbers.add(self.orders[name])
                 self._advance_complete_through(0)
-                if _is_marker(record):
-                    self.markers += (record,)
 
     def _advance_complete_through(self, through: int) -> None:
         """Raise ``complete_through`` to at least ``through``, and then over the known end numbers that follow."""
@@ -321,10 +275,6 @@ def _was_reached(record: Record) -> bool:
 
 def _has_succeeded(record: Record | None) -> bool:
     return record is not None and record["state"] == "done" and not (record.get("children") or {}).get("failed")
-
-
-def _is_marker(record: Record) -> bool:
-    return bool(record["name"].startswith(MARKER))
 
 
 def check_name(name: object) -> None:
@@ -413,9 +363,6 @@ def as_type(name: str, subject: str, value: Any, wanted: Any, source: str, remed
         remedy = f"correct or remove it to resume with the stored value, or {remedy or rerun(name)}"
         raise Suspended(name, f"{subject} does not fit {source}: {error}; {remedy}") from error
 
-
-#: The beginning of the name of a step that marks a deployment.
-MARKER = "(code change "
 
 #: The ``source`` for :func:`as_type` if the type comes from a function's signature.
 ANNOTATION = "the return annotation of its function"

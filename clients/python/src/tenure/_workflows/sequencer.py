@@ -31,13 +31,11 @@ Special cases
 -------------
 
 * An operation that only starts a step, and returns a handle in place of an outcome, has no end number, and comes before
-  all others. It passes no gate, because an attempt that delayed it could see another order than the attempts that find
-  it stored. A call of ``patched``, which asks whether the task takes a new code path, also comes first. If its result
+  all others. It normally passes no gate, because an attempt that delayed it could see another order than those that
+  find it stored. A call of ``patched``, which asks whether the task takes a new code path, also comes first. If that
   is false, it returns immediately, so that the code after it keeps its place in the order.
-* A deployment of new code may add a step in front of ``south``. The stored outcome of ``north`` must then not overtake
-  ``south`` while the added step runs (``_candidates``).
 * The losers of a race are stored with its winner. Later attempts hold them back until they have lost again
-  (``_held_losers``), and pause the task if the race gets another winner.
+  (``_held_losers``).
 * A *branch*, which is an asyncio task of the function, may be *busy* with work outside of steps, such as an
   ``asyncio.sleep``. Such work takes a different time in each attempt. So the sequencer waits for it only for a limited
   time, and *waives* a stored race in which it takes part: this attempt need not repeat that race.
@@ -58,15 +56,7 @@ from .._base.clock import now
 from ..steps._coroutines import TURNS, in_thread
 from ..steps._mistakes import warn
 from ..steps.errors import Suspended
-from .event_loop import (
-    Activity,
-    activity_of,
-    has_busy_branch,
-    has_foreign_work,
-    limits_foreign_future,
-    rivals_of,
-    timeouts_of,
-)
+from .event_loop import Activity, activity_of, awaits_first, has_busy_branch, has_foreign_work, timeouts_of
 from .races import Reaction, pause_for_loser
 from .records import Records
 
@@ -83,8 +73,8 @@ class Sequencer:
         self._races = operations.races
         self._open: set[Operation] = set()
         self._task: asyncio.Task[None] | None = None
-        #: The deadlines of ``_may_delay``, by what is awaited: a cancelled operation, a step's name or an end number.
-        self._delays: dict[Operation | str | int, float] = {}
+        #: The deadlines of ``_may_delay``, by what is awaited, such as a cancelled operation or an end number.
+        self._delays: dict[object, float] = {}
         #: True while the function reacts to an outcome. Each attempt repeats a cancellation that happens meanwhile.
         self.is_reacting = False
         #: The record of that reaction: the step that has won, its branch, and the losers so far. It is ``None`` if the
@@ -124,8 +114,8 @@ class Sequencer:
             may_still_return = not operation.is_new or (continues and reaction.losers.get(name, True))
             reaction.losers[name] = may_still_return
 
-    def note_race_losers(self, *, may_pause: bool = True) -> None:
-        """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
+    def note_race_losers(self) -> None:
+        """Find the operations that have lost to the last outcome."""
         if (reaction := self._reaction) is None or self._operations.state.ending.error is not None:
             return
         # There are two ways to lose. In `asyncio.wait` or `as_completed`, the operations of the other branches (the
@@ -139,9 +129,7 @@ class Sequencer:
             for operation in self._open:
                 if operation.is_cancel_requested:
                     self.note_loser(operation)
-        # `decide` compares the losers with the stored race, and returns a pause if they contradict it.
-        if (pause := self._races.decide(reaction)) and may_pause:
-            self._operations.abort(pause)
+        self._races.decide(reaction)
 
     async def _run(self) -> None:
         while True:
@@ -204,10 +192,11 @@ class Sequencer:
         gated = [it for it in candidates if it.is_at_gate] if no_outcome_is_known else []
         if no_outcome_is_known and not gated:
             # All candidates are working or waiting for the cluster, so there is nothing to release.
-            are_all_candidates = candidates is self._open
-            await (self._idle() if are_all_candidates else self._await_added_steps())
+            await (self._await_others() if held else self._idle())
         elif self._must_wait_for_cancellation() or self._must_wait_for_earlier_step(end_number):
             # Something else must happen first, and gets a limited time for it.
+            await self._until_change(CHECK_INTERVAL)
+        elif gated and self._may_reach_missed_steps():
             await self._until_change(CHECK_INTERVAL)
         elif gated:
             await self._open_gates(gated)
@@ -230,26 +219,12 @@ class Sequencer:
         return set() if self._operations.is_closed else {it for it in ready if self._races.winner_over(it.name)}
 
     def _candidates(self, held: set[Operation]) -> Collection[Operation]:
-        """Return the open operations that may continue next, which the ``held`` ones may not.
-
-        The result is the set ``_open`` itself unless a special case narrows the choice.
-        """
-        candidates: Collection[Operation] = self._open
-        if held:
-            # Sleeps and waits for signals that have no outcome are left out, too. They may take a year and may belong
-            # to another branch, so they are no reason to keep waiting for the winners of the held operations.
-            others = self._open - held
-            candidates = [it for it in others if self._end_number(it) < inf or it.kind not in ("sleep", "signal")]
-
-        # Suppose that the stored order is `south`, `north`, and a deployment has added `new` in front of `south`. The
-        # open operations are then `new` and `north`, and `north` would overtake `south` (`skipped`). So only the added
-        # operations may continue. One of them may in turn overtake a stored step, hence the loop.
-        while candidates and (first := min(candidates, key=self._rank)).ordered_by in self._records.orders:
-            skipped = self._operations.deployments.skipped_by(first.ordered_by)
-            if not (added := skipped and self._operations.deployments.added_since(skipped, candidates)):
-                break
-            candidates = added
-        return candidates
+        """Return the open operations that may continue next, which the ``held`` ones may not."""
+        if not held:
+            return self._open
+        # Sleeps and waits for signals that have no outcome are left out, too. They may take a year and may belong to
+        # another branch, so they are no reason to keep waiting for the winners of the held operations.
+        return [it for it in self._open - held if self._end_number(it) < inf or it.kind not in ("sleep", "signal")]
 
     async def _await_winner(self, loser: str) -> None:
         """Pause the task for a held operation, unless work outside of steps may still lead to its winner."""
@@ -266,18 +241,10 @@ class Sequencer:
             self._operations.abort(pause_for_loser(loser, self._races.winner_over(loser)))
 
     async def _open_gates(self, gated: Collection[Operation]) -> None:
-        """Let these operations begin their new work.
-
-        New work in front of stored steps shows that a deployment has changed the code. That fact must be stored first,
-        so that later attempts recognise these steps as added.
-        """
+        """Let these operations begin their new work."""
         if not (gated := {*gated} - self._queued_waits()):
             await self._until_change()
             return
-        deployments = self._operations.deployments
-        # A busy branch may still reach the stored steps, so new work in front of them then proves no change of code.
-        if deployments.precedes_stored_steps(self._open) and not self._has_busy_branch():
-            deployments.must_record_code_change = True
         self._operations.release(*sorted(gated, key=lambda it: it.began))
         await asyncio.sleep(0)
 
@@ -296,8 +263,8 @@ class Sequencer:
             claimed.update(wait.sources)
         return queued
 
-    async def _await_added_steps(self) -> None:
-        """Wait for the operations that a deployment has added, or suspend the attempt if nothing in it can continue."""
+    async def _await_others(self) -> None:
+        """Wait for the operations that are not held, or suspend the attempt if nothing in it can continue."""
         operations = self._operations
         # An operation is `parked` while it waits for the cluster to end its step. All other open ones are `active`.
         is_only_waiting = operations.parked and all(it.awaits_turn or it.is_at_gate for it in operations.active.copy())
@@ -333,13 +300,9 @@ class Sequencer:
 
     def _note_timeout(self, timer: asyncio.TimerHandle) -> None:
         """Note that the function is about to give up on a step after a timeout, which no later attempt can repeat."""
-        attempt = self._operations.attempt
-        # A timeout that limits other work, such as a call of `run_in_executor`, does not concern a step.
-        if not self._open or timer.cancelled() or limits_foreign_future(attempt, timer):
-            return
         # A timeout beside a busy branch may belong to the work of that branch. Otherwise, `timed_out` pauses the task
         # if the function begins a new step before it has received another outcome.
-        if not self._has_busy_branch():
+        if self._open and not timer.cancelled() and not self._has_busy_branch():
             self._operations.timed_out = min(self._open, key=lambda it: it.began).name
 
     def _end_number(self, operation: Operation) -> float:
@@ -351,6 +314,9 @@ class Sequencer:
         # `ordered_by` is None if an operation returns a handle. Such operations are sorted by name, because
         # `as_completed` starts its coroutines in a random order. `orders` has the number of each step that has ended.
         if operation.ordered_by is None:
+            # A new child or timer lets the stored outcomes pass while they may lead to a missed step.
+            if operation.is_at_gate and operation.returns_handle and self._operations.missed:
+                return inf, "", operation.began
             return -1, operation.name, operation.began
         return self._records.orders.get(operation.ordered_by, inf), "", operation.began
 
@@ -370,15 +336,23 @@ class Sequencer:
     def _begin_reaction(self, winner: Operation, step: str) -> None:
         """Begin the reaction to the outcome of ``step``, so that the operations which lose to it are noted."""
         # The function has not reached some stored steps that ended before this one, so stop waiting for them.
-        self._operations.deployments.pass_over(step)
+        self._records.stop_expecting(before=self._records.orders[step])
         self._reaction = None
         # The end number is 0 if the step ended before cluster version 10. Its races cannot be repeated.
         if self._records.orders[step]:
-            rivals = sorted(rivals_of(winner, self._open), key=lambda it: it.began)
-            self._reaction = Reaction(step, winner.task, self._operations.changes, rivals)
+            self._reaction = Reaction(step, winner.task, self._operations.changes, self._rivals_of(winner))
         if (losers := self._races.losers_to(step)) and not {it.name for it in self._open}.issuperset(losers):
             # A stored loser is not open yet. If a busy branch delays it, it cannot lose to this outcome again.
             self._waive_if_busy(step)
+
+    def _rivals_of(self, winner: Operation) -> list[Operation]:
+        """Return the other open operations if the function awaits the first of several branches."""
+        others = [it for it in self._open if it is not winner]
+        # The search visits all branches. It is needless while the attempt only repeats outcomes without a stored race.
+        may_race = others and (not self._operations.missed or any(self._races.winner_over(it.name) for it in others))
+        if not may_race or not awaits_first(self._operations.attempt, self._operations.tasks()):
+            return []
+        return sorted((it for it in others if not it.is_cancel_requested), key=lambda it: it.began)
 
     def _waive_if_busy(self, winner: str) -> None:
         """Give up on repeating a race if work outside of steps takes part, because its timing differs each time."""
@@ -393,15 +367,21 @@ class Sequencer:
 
     def _must_wait_for_earlier_step(self, end_number: float) -> bool:
         """Return true while a busy branch may still reach a stored step that has ended before this number."""
-        names = [record["name"] for record in self._records.unreached(self._operations.names, before=end_number)]
-        if not names or self._operations.is_closed or not self._has_busy_branch():
+        name = self._records.next_expected(self._operations.names, before=end_number)
+        if name is None or self._operations.is_closed or not self._has_busy_branch():
             return False
-        if self._may_delay(name := names[0], DELAY_MAX):
+        if self._may_delay(name, DELAY_MAX):
             return True
-        self._records.stop_expecting({*names})
+        self._records.stop_expecting(before=end_number)
         text = f"the function has not reached the stored step `{name}` in {DELAY_MAX:g} s, so later steps return first"
         warn(self._operations.attempt, f"{text}; put slow work into a step")
         return False
+
+    def _may_reach_missed_steps(self) -> bool:
+        """Return true while a busy branch may still come to the steps that the attempt has missed so far."""
+        operations = self._operations
+        may_reach = bool(operations.missed) and not operations.is_closed and self._has_busy_branch()
+        return may_reach and self._may_delay(operations.missed, operations.busy_limit())
 
     async def _read_missing_end_numbers(self) -> None:
         """Learn the lowest unknown end number: wait briefly for a response in flight, or read the store."""
@@ -417,7 +397,7 @@ class Sequencer:
     def _has_busy_branch(self) -> bool:
         return has_busy_branch(self._operations.attempt, self._operations.tasks())
 
-    def _may_delay(self, reason: Operation | str | int, seconds: float) -> bool:
+    def _may_delay(self, reason: object, seconds: float) -> bool:
         """Return true until so much time has passed since the first delay for this reason."""
         return now() < self._delays.setdefault(reason, now() + seconds)
 

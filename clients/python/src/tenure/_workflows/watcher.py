@@ -88,9 +88,7 @@ class Watcher:
 
     async def _suspend_at_rest(self) -> None:
         """Suspend the attempt or pause the task, unless one of the operations changes first."""
-        changes = self._operations.changes
-        # The pause must come before the time limit, which would fail the attempt and name no cause.
-        busy_limit = min(BUSY_MAX, max(self._operations.state.assignment.deadline - now(), 0) / 2)
+        changes, busy_limit = self._operations.changes, self._operations.busy_limit()
 
         # An abandoned wait is a stored wait that the function has cancelled or has not reached again. Withdrawing it
         # frees a signal that it has taken. The cancelled ones can be withdrawn immediately.
@@ -209,8 +207,7 @@ class Watcher:
 READ_INTERVAL = 1.0
 READ_INTERVAL_MIN = 0.2
 
-#: The time in seconds for which work outside of steps delays a suspension, and the least time between two checks.
-BUSY_MAX = 30.0
+#: The least time in seconds between two checks of work outside of steps.
 CHECK_INTERVAL = 0.02
 
 #: The number of steps from which an attempt lingers, the time in seconds that it lingers for each of its steps, and the

@@ -8,7 +8,8 @@ So every operation has the same shape, and ``sleep`` is the shortest example to 
 
 1. It looks for the *record* of its step, a JSON object with the state and the outcome (``_stored_record``). The *store*
    keeps the records. It is the cluster, or the memory of a test.
-2. If work is missing, it waits until new work may begin (``_begin_work``), does it, and stores the result.
+2. If work is missing, it waits until new work may begin (``_begin_work``), does it, and stores the result. If the code
+   has changed and has missed a stored step, the task pauses instead (``missed.py``).
 3. It returns the stored outcome, for which it may have to wait (``_wait_until_ready``).
 
 Each operation is written once, as a coroutine, for both blocking and ``async`` functions. Without ``is_async`` it never
@@ -34,6 +35,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -41,6 +43,7 @@ from typing import Any, NoReturn, TypeVar
 
 from .._attempt.effects import key_of_effect
 from .._attempt.state import state_of
+from .._base.clock import now
 from .._calls.options import TaskOptions
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
@@ -48,16 +51,15 @@ from .._forms.fields import check_options, decoded, value_of
 from .._forms.values import dumps
 from .._submission.describe import resolve
 from ..attempts import Attempt
-from ..errors import Mistake, Stopped
+from ..errors import Fatal, Mistake, Stopped
 from ..steps._coroutines import in_thread
-from ..steps._mistakes import is_slip, name_task, pause_for, warn
+from ..steps._mistakes import name_task, pause_for, pause_with, warn
 from ..steps.errors import StepFailed, Suspended
 from ..steps.races import First, Started
 from ..tasks import Call
 from .abandoned import AbandonedWaits
 from .children import Children
-from .code import CodeRun, check_code, is_wrong_call
-from .dropped_signals import DroppedSignals
+from .code import CodeRun, check_code, is_in_transaction, is_wrong_call
 from .failures import failure_of
 from .operations import Operation, Operations
 from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
@@ -88,8 +90,6 @@ class Workflow:
         #: The waits for signals that the function has stopped awaiting. They must be withdrawn from the cluster, or
         #: they would take signals that later waits expect.
         self._abandoned = AbandonedWaits(self.operations, store, self._records)
-        #: Pauses the task if changed code skips a wait that has received a signal, because that signal would be lost.
-        self._dropped_signals = DroppedSignals(self._records, self.operations.names)
         self._watcher = Watcher(self.operations, self._records, self._abandoned)
         #: The children from :meth:`start` that no operation has waited for.
         self._unawaited: set[str] = set()
@@ -122,7 +122,7 @@ class Workflow:
                 tries = Tries(**{"retry_on": self._retry_on, **options}) if options else None
                 # The options are checked only before the first try of this attempt.
                 if run is None:
-                    check_code(self._attempt, name, function, kwargs, options)
+                    check_code(name, function, kwargs, options)
                 else:
                     operation.raise_if_must_end()
                 await self._begin_work(operation)
@@ -159,12 +159,12 @@ class Workflow:
             operation.ordered_by = None
             record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
-                # The stored outcomes return first, because the answer depends on the steps that they lead to.
+                # The function first comes to rest, because the answer depends on the steps that its branches reach.
                 await operation.pass_gate()
                 await self._begin_work(operation, is_patch=True)
                 self.operations.raise_if_stopped()
                 reached, returned = self.operations.names, self.operations.races.received
-                has_passed_with_old_code = self._records.has_unreached(reached, returned)
+                has_passed_with_old_code = self.operations.missed or self._records.has_unreached(reached, returned)
                 # If several branches call this concurrently, all of them get the result that is stored first.
                 answer = dumps(not has_passed_with_old_code)
                 record = await self._change(operation, self._store.save, {"output": answer, "is_patch": True})
@@ -174,9 +174,6 @@ class Workflow:
 
     def _ends_attempt(self, error: Exception, tries: Tries | None) -> bool:
         """Return true if an error of the code is not stored: the task is retried for it, or pauses."""
-        # A programming error such as `NameError` pauses the task, so that corrected code can run the step again.
-        if self._state.pauses_at_mistakes and is_slip(self._attempt, error):
-            return True
         # A step with its own retry options stores every error.
         if tries is not None:
             return False
@@ -204,7 +201,7 @@ class Workflow:
         """Make one try of a step's code. If the worker's lease has expired, first wait until it is renewed."""
         self.operations.raise_if_stopped()
         while not self._state.host.has_lease():
-            await operation.request(self._attempt.stopped.wait, LEASE_PAUSE)
+            await operation.request(self._attempt.stopped.wait, POLL_INTERVAL)
             self.operations.raise_if_stopped()
         run = CodeRun(self._attempt, operation.name, code, tries.timeout if tries else None)
         try:
@@ -323,7 +320,6 @@ class Workflow:
         record = await self._wait_until_ready(operation, operation.name)
         # If the function fails right after a timeout, a replay repeats this wait.
         operation.has_timeout_or_failed_child = record["state"] == "elapsed"
-        self._dropped_signals.note_wait(record)
         return record
 
     async def _begin_wait(self, operation: Operation, kind: str, end: Any, fields: Named) -> None:
@@ -331,9 +327,6 @@ class Workflow:
         known = await self._stored_record(operation, kind)
         if known is None or has_other_sources(known, fields):
             await self._begin_work(operation)
-            if known is None and kind == "signal":
-                # Pause the task if changed code has replaced a wait that has already received a signal.
-                self._dropped_signals.check_new_wait(operation.name, operation.sources, operation.progress)
             await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
     # ---- children ----
@@ -372,15 +365,18 @@ class Workflow:
             return await self._result(operation, started)
 
     async def map(
-        self, name: str, kind: Any, inputs: Any, undo: Any, options: Named, *, is_async: bool = False
+        self, name: str, kind: Any, inputs: Any, undo: Any, options: Named, *, raises: bool, is_async: bool = False
     ) -> list[Any]:
-        """Submit a child for each input, and return their outcomes: a result or a ``StepFailed`` for each."""
+        """Submit a child for each input, and return their outcomes. ``raises`` is false if failures are returned."""
         async with Operation(self.operations, name, is_async) as operation:
             children = await operation.request(Children, self._store, name, kind, inputs)
             await self._submit(operation, children, undo, options)
             outcomes = await operation.request(children.outcomes, await self._wait_until_ready(operation, name))
+            failure = next((it for it in outcomes if isinstance(it, StepFailed)), None)
+            if failure is not None and raises:
+                raise failure
             # If the function fails right after it has seen failed children, a replay repeats this step.
-            operation.has_timeout_or_failed_child = any(isinstance(outcome, StepFailed) for outcome in outcomes)
+            operation.has_timeout_or_failed_child = failure is not None
             return outcomes
 
     async def _start(self, operation: Operation, child: Call[T], undo: Any, options: Named) -> Started[T]:
@@ -427,39 +423,46 @@ class Workflow:
     def accept_result(self) -> None:
         """Prepare for the result of the function, or note an ending that replaces it. This may block."""
         try:
-            self._prepare_result_or_restart()
+            self._prepare_result_or_restart("returns")
         except (Exception, Suspended) as error:
             self.operations.abort(error)
         else:
             self._warn_of_unawaited_children()
 
-    def accept_failure(self, error: Exception) -> None:
-        """Note a pause in place of an error with which the function itself fails the task. This may block."""
-        # An error that comes from a step's stored failure, or follows a stop, is reported as it is.
-        if _failed_steps(error) or self._attempt.stopped.is_set():
-            return
-        # If the task would fail permanently without reaching a wait that has received a signal, that signal would be
-        # lost. `check_end` then raises the pause.
-        if self.operations.names and self._dropped_signals.dropped_wait() and self._attempt.is_final(error):
-            try:
-                self._abandoned.withdraw()
-                self._dropped_signals.check_end()
-            except (Exception, Suspended) as ending:
-                self.operations.abort(ending)
+    def accept_failure(self, error: BaseException, *, is_from_step: bool) -> Suspended | None:
+        """Return a pause in place of an error that would fail the task permanently. This may block.
 
-    def _prepare_result_or_restart(self, *, is_restart: bool = False) -> None:
-        """Before a result or a restart, withdraw the abandoned waits, and check that no step or signal is lost."""
+        ``is_from_step`` is true if the code of a step has raised the error, and false if the function has.
+        """
+        if self._attempt.stopped.is_set() or not self._attempt.is_final(error):
+            return None
+        try:
+            self._pause_if_missed("fails")
+        except Suspended as pause:
+            name_task(self._attempt, pause)
+            pause.__cause__ = error
+            return pause
+        except Stopped:
+            return None
+        # Any other error may be a bug in new code, which must not undo the steps.
+        is_intended = all(isinstance(it, Fatal) or _failed_steps(it) for it in members_of(error))
+        return None if is_from_step or is_intended else pause_with(self._attempt, error)
+
+    def _prepare_result_or_restart(self, action: str) -> None:
+        """Before a result or a restart, check that no step is missed, and withdraw the abandoned waits."""
         # A step's coroutine that was never awaited shows a missing `await`, unless a cancellation or an error has ended
         # its asyncio task early.
         if not self.operations.allows_unawaited_coroutines:
             self._state.steps.coroutines.refuse_unawaited()
-        if not self._records.is_read:
-            self._records.read()
+        self._pause_if_missed(action)
         if self._abandoned:
             self._abandoned.withdraw()
-        # A function may find that its work is obsolete, and return before its first step.
-        if self.operations.names or is_restart:
-            self._dropped_signals.check_end()
+
+    def _pause_if_missed(self, action: str) -> None:
+        """Pause the task if the function has missed a stored step. This may block."""
+        if not self._records.is_read:
+            self._records.read()
+        self.operations.missed.check(action, is_async=self._state.steps.root is not None)
 
     def _warn_of_unawaited_children(self) -> None:
         """Warn of the children that the result of the function cancels, although it has never looked at them."""
@@ -479,7 +482,7 @@ class Workflow:
             others = {*self.operations.active, *self.operations.parked} - {operation}
             if running := [it.name for it in others if not it.is_cancel_requested]:
                 raise Mistake(f"the task restarts during the step `{min(running)}`; await that first")
-            # The cancelled operations have lost a race. The task pauses if an earlier attempt saw another winner.
+            # The cancelled operations have lost a race.
             self.operations.note_race_losers(others)
             self.operations.raise_if_ending()
             # A wait whose request is still in flight may take a signal, which the restart would discard.
@@ -489,7 +492,7 @@ class Workflow:
             for loser in others:
                 self.operations.allows_unawaited_coroutines = True
                 self._abandoned.note_cancelled(loser.name)
-            self._prepare_result_or_restart(is_restart=True)
+            self._prepare_result_or_restart("restarts")
 
             # Encode the arguments as a submission would. The worker sends them when it reports the ending.
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
@@ -535,7 +538,6 @@ class Workflow:
     async def _stored_record(self, operation: Operation, kind: str) -> Record | None:
         """Return the step of an operation, if an earlier attempt has reached it."""
         operation.kind = kind
-        self._dropped_signals.note_step(operation.name)
         if not self._records.is_read:
             await operation.request(self._records.read)
         return self._records.find(operation.name, kind)
@@ -548,30 +550,42 @@ class Workflow:
         """Wait until an operation may do something that has no stored outcome.
 
         Before such new work, the cluster must learn what the function has decided so far, so that later attempts
-        decide the same: the losers of its races (as in ``asyncio.wait``), the waits that it has abandoned, and whether
-        a deployment has added steps in front of stored ones.
+        decide the same: the losers of its races (as in ``asyncio.wait``), and the waits that it has abandoned.
         """
-        is_ordered = operation.ordered_by is not None
-        if is_ordered:
+        missed = self.operations.missed
+        if operation.ordered_by is not None or (operation.returns_handle and missed):
             # Wait until the stored outcomes have been returned. The function may react by cancelling this operation.
             await operation.pass_gate()
-
-        # The losers of races must be known before they are sent below. They are noted while an operation waits at the
-        # gate, but only an `async` one really waits there. Any other operation has them noted here.
-        has_gate_noted_losers = is_ordered and operation.is_async
-        if not has_gate_noted_losers:
+        # The losers of races must be known below. An `async` operation has waited until they were noted, unless it
+        # passes no gate.
+        if operation.ordered_by is None or not operation.is_async:
             self.operations.note_race_losers()
             self.operations.raise_if_ending()
 
-        # Send the decisions to the cluster, and pause the task if the new work would drop a signal.
-        if self.operations.races.unstored:
+        if not is_patch:
+            # A step is not new if an earlier attempt has begun it, or has seen it lose a race.
+            if self._records.get(operation.name) is None and not self.operations.races.winner_over(operation.name):
+                self._await_other_threads()
+                self._pause_if_missed(f"begins the step `{operation.name}`")
+            # Without a worker, the transaction may belong to the caller or to a test.
+            if self._attempt.fence and not operation.is_async and is_in_transaction():
+                why = f"the step `{operation.name}` begins inside a Django transaction, which a wait would roll back"
+                raise Suspended("", f"{why}; put the transaction inside the code of a step")
+
+        # The decisions of code that has missed a step are not stored, so that the earlier code can still continue.
+        if self.operations.races.unstored and not missed:
             await operation.request(self.operations.races.store)
         if self._abandoned:
             await operation.request(self._abandoned.withdraw)
-        if not is_patch:
-            self._dropped_signals.check_new_work(operation.name, self.operations.open_names())
-        if self.operations.deployments.must_record_code_change:
-            await operation.request(self.operations.deployments.record_code_change)
+
+    def _await_other_threads(self) -> None:
+        """In a thread that the function has started, give its other threads time to reach the missed steps."""
+        if threading.get_ident() != self._state.steps.thread and asyncio._get_running_loop() is None:
+            end = now() + self.operations.busy_limit()
+            while self.operations.missed and now() < end:
+                self._attempt.stopped.wait(POLL_INTERVAL)
+                self.operations.raise_if_ending()
+                self.operations.raise_if_stopped()
 
     async def _wait_until_ready(self, operation: Operation, name: str) -> Record:
         """Wait until the step with this name is ready, and return its record."""
@@ -617,5 +631,5 @@ def _step_value(record: Record, function: object, raised: Exception | None) -> A
 #: The longest idempotency key, in bytes.
 KEY_MAX = 512
 
-#: The time in seconds between two checks of a lease that has expired.
-LEASE_PAUSE = 0.05
+#: The time in seconds between two checks of a lease that has expired, or of the progress of other threads.
+POLL_INTERVAL = 0.05

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeVar, overload
 
 from ._coroutines import blocking, must_await
 
@@ -50,9 +50,7 @@ class StepRunner:
         return annotation, if there is one.
 
         An error that allows no retry is stored, and raises :class:`tenure.StepFailed` in this attempt and all later
-        attempts. Any other error fails the attempt and cannot be caught, unless the step has its own options. A
-        programming error, such as a :class:`NameError` or an :class:`ImportError`, pauses a task that has stored a
-        step.
+        attempts. Any other error fails the attempt and cannot be caught, unless the step has its own options.
 
         ``undo`` is a compensating call, such as ``refund.with_args(cart)``. It runs if the task ends without a result,
         even if the step had only started. If you pass ``undo``, a type checker accepts keyword arguments for the
@@ -104,6 +102,10 @@ class StepMethods(StepRunner):
     Each attempt runs the task function from the top, and a finished step returns its stored outcome. Clocks, random
     numbers and side effects therefore belong inside steps. A step's name is 1 to 128 bytes long, and must be unique
     within the task. Steps cannot be nested.
+
+    Before a task begins a new step, returns, fails or restarts, it must have reached all its stored steps. Otherwise it
+    pauses. So use :meth:`patched` to change what a task has passed. An error between steps also pauses a task that has
+    steps, once its retries are used up, unless it is :class:`tenure.Fatal` or the failure of a step or a child.
 
     The ``async`` variants can run concurrently. Every attempt sees them finish in the same order, so you can use
     ``asyncio.gather``, ``as_completed``, ``wait`` and ``TaskGroup``, and cancel the losers of a race. A cancelled call
@@ -327,11 +329,6 @@ class StepMethods(StepRunner):
 
     @overload
     def map(
-        self, name: str, calls: Iterable[Call[T]], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]
-    ) -> list[T | ChildFailed]: ...
-
-    @overload
-    def map(
         self,
         name: str,
         kind: str,
@@ -339,8 +336,21 @@ class StepMethods(StepRunner):
         /,
         *,
         undo: Call[Any] | None = None,
+        return_exceptions: bool = False,
         **options: Unpack[TaskOptions],
     ) -> list[Any]: ...
+
+    @overload
+    def map(
+        self,
+        name: str,
+        calls: Iterable[Call[T]],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[TaskOptions],
+    ) -> list[T]: ...
 
     @overload
     def map(
@@ -351,6 +361,45 @@ class StepMethods(StepRunner):
         /,
         *,
         undo: Call[Any] | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[TaskOptions],
+    ) -> list[T]: ...
+
+    @overload
+    def map(
+        self,
+        name: str,
+        kind: Callable[[A], T],
+        inputs: Iterable[A],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[TaskOptions],
+    ) -> list[T]: ...
+
+    @overload
+    def map(
+        self,
+        name: str,
+        calls: Iterable[Call[T]],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: bool,
+        **options: Unpack[TaskOptions],
+    ) -> list[T | ChildFailed]: ...
+
+    @overload
+    def map(
+        self,
+        name: str,
+        kind: Callable[[A], Coroutine[Any, Any, T]],
+        inputs: Iterable[A],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: bool,
         **options: Unpack[TaskOptions],
     ) -> list[T | ChildFailed]: ...
 
@@ -363,22 +412,29 @@ class StepMethods(StepRunner):
         /,
         *,
         undo: Call[Any] | None = None,
+        return_exceptions: bool,
         **options: Unpack[TaskOptions],
     ) -> list[T | ChildFailed]: ...
 
-    def map(self, name: str, kind: Any, inputs: Any = None, /, *, undo: Any = None, **options: Any) -> list[Any]:
+    def map(
+        self,
+        name: str,
+        kind: Any,
+        inputs: Any = None,
+        /,
+        *,
+        undo: Any = None,
+        return_exceptions: bool = False,
+        **options: Any,
+    ) -> list[Any]:
         """Run a child task for each input or :class:`tenure.Call`, and wait until all of them have finished.
 
-        Returns the results in order, with a :class:`tenure.ChildFailed` for each child that has no result. A step can
-        have up to 100,000 children. Every attempt must pass the same inputs, in any order; different inputs pause the
-        task. The other arguments are the same as for :meth:`call`.
+        Returns the results in order, or raises the :class:`tenure.ChildFailed` of the first child that has no result.
+        With ``return_exceptions``, such errors are items of the list instead. A step can have up to 100,000 children.
+        Every attempt must pass the same inputs, in any order; different inputs pause the task. The other arguments are
+        the same as for :meth:`call`.
         """
-        return blocking(self._workflow().map(name, kind, inputs, undo, options))
-
-    @overload
-    async def map_async(
-        self, name: str, calls: Iterable[Call[T]], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]
-    ) -> list[T | ChildFailed]: ...
+        return blocking(self._workflow().map(name, kind, inputs, undo, options, raises=not return_exceptions))
 
     @overload
     async def map_async(
@@ -389,8 +445,21 @@ class StepMethods(StepRunner):
         /,
         *,
         undo: Call[Any] | None = None,
+        return_exceptions: bool = False,
         **options: Unpack[TaskOptions],
     ) -> list[Any]: ...
+
+    @overload
+    async def map_async(
+        self,
+        name: str,
+        calls: Iterable[Call[T]],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[TaskOptions],
+    ) -> list[T]: ...
 
     @overload
     async def map_async(
@@ -401,6 +470,45 @@ class StepMethods(StepRunner):
         /,
         *,
         undo: Call[Any] | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[TaskOptions],
+    ) -> list[T]: ...
+
+    @overload
+    async def map_async(
+        self,
+        name: str,
+        kind: Callable[[A], T],
+        inputs: Iterable[A],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[TaskOptions],
+    ) -> list[T]: ...
+
+    @overload
+    async def map_async(
+        self,
+        name: str,
+        calls: Iterable[Call[T]],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: bool,
+        **options: Unpack[TaskOptions],
+    ) -> list[T | ChildFailed]: ...
+
+    @overload
+    async def map_async(
+        self,
+        name: str,
+        kind: Callable[[A], Coroutine[Any, Any, T]],
+        inputs: Iterable[A],
+        /,
+        *,
+        undo: Call[Any] | None = None,
+        return_exceptions: bool,
         **options: Unpack[TaskOptions],
     ) -> list[T | ChildFailed]: ...
 
@@ -413,15 +521,26 @@ class StepMethods(StepRunner):
         /,
         *,
         undo: Call[Any] | None = None,
+        return_exceptions: bool,
         **options: Unpack[TaskOptions],
     ) -> list[T | ChildFailed]: ...
 
     @must_await
     async def map_async(
-        self, name: str, kind: Any, inputs: Any = None, /, *, undo: Any = None, **options: Any
+        self,
+        name: str,
+        kind: Any,
+        inputs: Any = None,
+        /,
+        *,
+        undo: Any = None,
+        return_exceptions: bool = False,
+        **options: Any,
     ) -> list[Any]:
         """The ``async`` variant of :meth:`map`."""
-        return await self._workflow().map(name, kind, inputs, undo, options, is_async=True)
+        return await self._workflow().map(
+            name, kind, inputs, undo, options, raises=not return_exceptions, is_async=True
+        )
 
 
 __all__ = ["StepRunner"]

@@ -57,6 +57,7 @@ class ResumingTask(LocalTask, Host):
     def save(self, state: Any) -> None:
         """Keep a checkpoint for the next attempt."""
         self._checkpoint = dumps(state).encode()
+        self._store.note_checkpoint()
 
     def has_retry(self, attempt: Attempt) -> bool:
         """Return true if a retry is left. A task that neither has steps nor was started by another task runs once."""

@@ -15,7 +15,7 @@ from typing import Any
 
 from ..._attempt.context import CURRENT
 from ...attempts import Attempt
-from ..stacks import callbacks_of
+from ..event_loop import context_of
 
 #: A function that returns the value of a coroutine.
 Finish = Callable[[Coroutine[Any, Any, Any]], Any]
@@ -52,13 +52,8 @@ def finish_alone(coroutine: Coroutine[Any, Any, Any]) -> Any:
 
 
 def waiting_tasks(attempt: Attempt) -> Iterator[asyncio.Task[Any]]:
-    """Yield the asyncio tasks that wait in the context of an attempt. The loop may also have tasks of the test."""
-    for task in asyncio.all_tasks():
-        # A waiting task adds a callback to the future that it awaits, which asyncio keeps in `_fut_waiter`. That
-        # callback carries the task's context, in which the variable `CURRENT` names the attempt.
-        awaited = getattr(task, "_fut_waiter", None)
-        if any(context.get(CURRENT) is attempt for _, context in callbacks_of(awaited)):
-            yield task
+    """Return the asyncio tasks that wait in the context of an attempt. The loop may also have tasks of the test."""
+    return (task for task in asyncio.all_tasks() if context_of(task).get(CURRENT) is attempt)
 
 
 async def _clean_up() -> None:

@@ -20,6 +20,7 @@ The *record* of a step is a dictionary like the one that a cluster returns. Its 
 * ``state``: ``pending``, ``done``, ``failed``, or ``elapsed`` for a wait whose time has passed.
 * ``number``: the position of the step in the order in which the steps have begun.
 * ``is_reached``: true once the function has come to the step, and false again for a withdrawn wait (see below).
+* ``is_required``: true if later attempts must reach the step (see ``missed.py``).
 * ``attempt``: the attempt that began the step. It is always 1 here, and shows that a withdrawn wait had begun.
 * ``of``: the names of the signals and other steps that can end a wait. If a step has ended it, that is its ``winner``.
 * ``end_order``: the position of the step in the order in which the steps have ended.
@@ -146,6 +147,7 @@ class LocalStore:
             check_limit(len(outcome.get("effects", ())), EFFECTS_MAX, f"effects of the step `{name}`")
             step = self._open(name, "run")
             if step["state"] == "pending":
+                step["is_required"] = not outcome.get("is_patch")
                 self._end(name, "failed" if "error" in outcome else "done", **outcome)
             return dict(step)
 
@@ -201,20 +203,19 @@ class LocalStore:
             self.spawned.setdefault(key, (call, describe(call, (), {**options, "key": key})))
             return f"t{[*self.spawned].index(key) + 1}"
 
-    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> None:
         """Record the outcome of a *race*, in which the function awaits the first of several steps.
 
         The step ``name`` has won, and the ``losers`` are the others. A later attempt reads these fields to give the
         race the same winner, although the losers may have ended by then.
 
         ``is_open`` is true if a loser was not cancelled, so that the function may still await its result. An attempt
-        that resumes from a checkpoint may then skip the winner. Returns true, because this store can record losers.
+        that resumes from a checkpoint may then skip the winner.
         """
         with self._lock:
             step = self.round.steps[name]
             known = [*dict.fromkeys([*step.get("losers", ()), *losers])]
             step.update(losers=known[:LOSERS_MAX], is_open_race=step.get("is_open_race", False) or is_open)
-            return True
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         """Withdraw a wait for a signal, and return its signal to the inbox if it has taken one.
@@ -247,6 +248,12 @@ class LocalStore:
         if not self.advance(names, deadline):
             self._now = deadline
 
+    def note_checkpoint(self) -> None:
+        """Let later attempts skip the steps that have begun so far."""
+        with self._lock:
+            for step in self.round.steps.values():
+                step["is_required"] = False
+
     def note_received(self) -> None:
         """Count the signals of all finished waits as received, so that only open waits stay in ``unreceived``.
 
@@ -260,7 +267,7 @@ class LocalStore:
         """Return the record of a step. Creates it if the step is new, or is a withdrawn wait that begins again."""
         steps = self.round.steps
         if name not in steps:
-            number = len(steps) + 1
+            number, self.failures = len(steps) + 1, 0
         elif name in self.round.withdrawn:
             # The wait begins again, so it stops being withdrawn.
             del self.round.withdrawn[name]
@@ -269,7 +276,7 @@ class LocalStore:
             return steps[name]
 
         check_limit(number, STEPS_MAX, "steps before a `restart`", are_steps=True)
-        steps[name] = _record(name, kind, "pending", number=number, attempt=1, began_at=_date())
+        steps[name] = _record(name, kind, "pending", number=number, attempt=1, is_required=True)
         # The function has come to a new step, so it has got past the waits that have ended.
         self.note_received()
         return steps[name]
@@ -375,10 +382,7 @@ class LocalStore:
         self.round.timers.pop(name, None)
         self.round.ended.append(name)
         step = self.round.steps[name]
-        step.update(fields, state=state, end_order=len(self.round.ended), ended_at=_date())
-        # `took_ms` is the running time of the step's code, which may have begun before its record was created.
-        if "took_ms" in fields:
-            step["began_at"] = min(step["began_at"], _date(fields["took_ms"]))
+        step.update(fields, state=state, end_order=len(self.round.ended))
         # A step without a value has no signal that it could return to the inbox.
         if "output" not in fields:
             step["can_withdraw"] = False
@@ -460,8 +464,8 @@ class EagerStore:
         self._run_child(call, describe(call, (), {**options, "key": key}))
         return f"t{next(self._ids)}"
 
-    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
-        return False
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> None:
+        """Do nothing, because no later attempt repeats the race."""
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         self._inbox.put_back(record["name"])
@@ -499,15 +503,6 @@ def _in_order(opened: Collection[str], awaited: Sequence[str]) -> list[str]:
 
 def _record(name: str, kind: str, state: str, **fields: Any) -> dict[str, Any]:
     return {"name": name, "kind": kind, "state": state, "is_reached": True, **fields}
-
-
-def _date(ago_ms: int = 0) -> str:
-    """Return the real time of ``ago_ms`` milliseconds ago, for the ``began_at`` or ``ended_at`` of a step.
-
-    These fields show whether steps were concurrent. The simulated clock cannot show that, because running a step's code
-    does not move it.
-    """
-    return datetime.fromtimestamp(time.time() - ago_ms / 1000, timezone.utc).isoformat(timespec="microseconds")
 
 
 def _seconds_until(end: Mapping[str, Any], now: float) -> float:
