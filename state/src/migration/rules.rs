@@ -234,6 +234,8 @@ rules! {
         keeps_planned_ticks,
         /// An attempt could skip any stored step.
         requires_steps,
+        /// The beginning of a step's code did not give the task its retries again.
+        begins_steps_with_all_retries,
         /// A replay repeated steps under new keys, and ran without a failed dependency, without the caller's consent.
         refuses_unsafe_replays,
         /// The attempts of a replay had the replay's own idempotency key.

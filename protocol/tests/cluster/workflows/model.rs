@@ -122,6 +122,9 @@ impl Task {
             StepAction::Undo { fence, .. } => {
                 let step = self.reach(name, *fence, StepKind::Run)?;
                 if step.outcome.is_none() && !step.has_undo {
+                    if !step.has_begun {
+                        self.failures = 0;
+                    }
                     self.add_undo(name);
                 }
             }
@@ -267,7 +270,9 @@ impl Task {
 
     fn blame(&mut self, name: &str, fence: Fence) -> Option<()> {
         let kind = self.steps.get(name).filter(|step| step.has_begun).map_or(StepKind::Run, |step| step.kind);
-        self.reach(name, fence, kind)?.has_begun = true;
+        if !std::mem::replace(&mut self.reach(name, fence, kind)?.has_begun, true) {
+            self.failures = 0;
+        }
         self.blamed.push(name.to_owned());
         Some(())
     }

@@ -192,11 +192,12 @@ impl Tasks {
         if stored.record.has_undo || stored.record.outcome.is_some() {
             return Ok(());
         }
+        let is_progress = self.is_progress_to_begin(&stored);
         (stored.record.attempt, stored.record.began) = (attempt, Some(now));
         self.check_step_undo(target, by)?;
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put_with_undo(target.task, stored, Some(by));
-        self.note_step_change(target.task, /* is_progress */ false);
+        self.note_step_change(target.task, is_progress);
         Ok(())
     }
 
@@ -254,14 +255,21 @@ impl Tasks {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());
         let mut stored = self.reach_step(target, reached.map_or(StepKind::Run, |stored| stored.record.kind))?;
+        let is_progress = self.is_progress_to_begin(&stored);
         if stored.record.began.is_none() {
             (stored.record.attempt, stored.record.began) = (attempt, Some(now));
         }
         stored.record.blamed_by = Some(attempt);
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
-        self.note_step_change(target.task, /* is_progress */ false);
+        self.note_step_change(target.task, is_progress);
         Ok(())
+    }
+
+    /// Returns true if the step is new. Errors between steps may have used up the task's retries, and corrected code
+    /// must not fail permanently at the first error of its next step.
+    fn is_progress_to_begin(&self, stored: &StoredStep) -> bool {
+        stored.record.began.is_none() && self.rules.begins_steps_with_all_retries()
     }
 
     /// Returns a copy of the step that an attempt has just reached, or a new step. A signal or skip that a client has
