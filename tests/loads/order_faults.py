@@ -126,7 +126,7 @@ class Shop:
         self.worker = self.start_worker("order")
 
     def start_worker(self, module: str) -> subprocess.Popen[bytes]:
-        flags = ["--all-tasks", "--label=line=main", f"--slots={2 * len(POINTS)}"]
+        flags = ["--label=line=main", f"--slots={2 * len(POINTS)}"]
         return self.cluster.start_worker(module, "order_probe", *flags)
 
     def kill_worker(self, orders: list[Order]) -> None:

@@ -63,8 +63,8 @@ def commands() -> measure.Figures:
         return measure.lines(lambda count: nodes.command("map", f"--job=lines-{count}", "--", "true"))
 
 
-def tasks(*options: str) -> measure.Figures:
-    with client_with_workers(measure.WORKER_PROCESSES, *options) as client, tenure.Executor(client=client) as executor:
+def tasks(slots: str = "--slots=4") -> measure.Figures:
+    with client_with_workers(measure.WORKER_PROCESSES, slots) as client, tenure.Executor(client=client) as executor:
         return measure.tasks(lambda numbers: list(executor.map(echo, numbers)))
 
 

@@ -40,7 +40,7 @@ class RealCluster(unittest.TestCase):
         return process
 
     def worker(self, *flags: str) -> subprocess.Popen[bytes]:
-        return self.python("-m", "tenure", "worker", str(TESTS / "jobs.py"), *flags)
+        return self.python("-m", "tenure", "worker", str(TESTS / "jobs.py"), *in_threads(flags))
 
     def said(self) -> str:
         return (self.folder / "said").read_text()
@@ -57,6 +57,11 @@ class RealCluster(unittest.TestCase):
 
     def open_gate(self) -> None:
         (self.folder / "open").touch()
+
+
+def in_threads(flags: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the flags of a worker that has four threads in one process, unless they choose otherwise."""
+    return flags if any(flag.startswith(("--slots", "--processes")) for flag in flags) else (*flags, "--slots=4")
 
 
 def is_alive(pid: int) -> bool:

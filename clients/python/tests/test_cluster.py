@@ -10,7 +10,6 @@ import sys
 import threading
 import time
 import unittest
-from collections.abc import Callable
 from typing import Any
 from unittest import mock
 
@@ -60,22 +59,6 @@ class Cluster(unittest.TestCase):
 
 
 class OnceKeys(Cluster):
-    def test_the_key_of_another_function_does_not_yield_its_result(self) -> None:
-        cluster, client = self.start()
-        self.work(cluster, double, add)
-        first = client.submit(double, 7, key="order-7")
-        with self.assertLogs("tenure", "WARNING"):
-            other = client.submit(add, 7, key="order-7")
-        assert other.id == first.id
-
-        async def awaited() -> int:
-            return await other
-
-        ways: list[Callable[[], object]] = [other.result, lambda: list(other.stdout()), lambda: asyncio.run(awaited())]
-        for way in ways:
-            self.assertRaisesRegex(tenure.Conflict, r"`order-7`.*double`.*`math\.add`", way)
-        assert client.submit(double, 8, key="order-7").result(20) == 14
-
     def test_the_key_of_a_cancelled_task_warns(self) -> None:
         cluster, client = self.start()
         earlier = {"id": "t1", "fresh": False, "kind": "mail", "state": "cancelled", "note": "use another key"}

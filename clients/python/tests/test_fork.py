@@ -123,7 +123,7 @@ class Forks(Cluster):
         jobs = Path(folder.name) / "jobs.py"
         jobs.write_text(JOBS)
         environment: dict[str, Any] = {**os.environ, "TENURE_NODES": cluster.nodes[0]}
-        words = [sys.executable, "-m", "tenure", "worker", str(jobs)]
+        words = [sys.executable, "-m", "tenure", "worker", str(jobs), "--slots=4"]
         worker = subprocess.Popen(words, env=environment, stderr=subprocess.DEVNULL)
         self.addCleanup(worker.wait)
         self.addCleanup(worker.kill)

@@ -9,7 +9,6 @@ import pickle
 import random
 import sys
 import unittest
-import warnings
 from collections import Counter, OrderedDict, defaultdict
 from dataclasses import InitVar, dataclass, field, make_dataclass
 from datetime import date, datetime, time, timedelta, timezone
@@ -20,8 +19,6 @@ from typing import Any, NamedTuple
 from unittest import mock
 from uuid import UUID
 from zoneinfo import ZoneInfo
-
-from mock_cluster import MockCluster
 
 import tenure.testing
 from tenure._forms.arguments import Parameters
@@ -291,42 +288,3 @@ class Arguments(unittest.TestCase):
         assert self.arrives(supplied, supplied, item=1, tax=2) == ("session", 1, 2)
         bound = functools.update_wrapper(functools.partial(price, "session"), price)
         assert self.arrives(bound, bound, 1) == ("session", 1, 0)
-
-
-class Names(unittest.TestCase):
-    def send_of(self, module: str, mark: str = "task") -> Any:
-        space = {"__name__": module, "task": tenure.task}
-        exec(compile(f"@{mark}\ndef send(): pass", f"{module}.py", "exec"), space)
-        return space["send"]
-
-    def test_a_caller_warns_of_two_functions_with_one_chosen_name(self) -> None:
-        mail, _ = (self.send_of(module, "task(name='chosen')") for module in ("mail", "sms"))
-        warns = self.assertWarnsRegex(RuntimeWarning, "mail.send and sms.send")
-        with MockCluster() as cluster, tenure.Client(cluster.nodes) as client, warns:
-            client.submit(mail)
-
-    def test_a_new_definition_gets_warnings_while_a_worker_has_the_old_one(self) -> None:
-        def define(number: int) -> Any:
-            return tenure.task(name="cell")(lambda: number)
-
-        with warnings.catch_warnings():
-            warnings.simplefilter("error", RuntimeWarning)
-            with tenure.testing.cluster(define(1)) as client:
-                client.submit(define(1))
-                with self.assertWarnsRegex(RuntimeWarning, "runs `cell` with another function"):
-                    new = define(2)
-                self.assertRaises(RuntimeWarning, client.submit, new)
-            define(3)
-
-    def test_two_functions_of_one_name_are_refused_by_callers_and_by_workers(self) -> None:
-        billing, newsletter = self.send_of("billing"), self.send_of("newsletter")
-        with MockCluster() as cluster, MockCluster() as other, self.assertWarnsRegex(RuntimeWarning, "newsletter.send"):
-            with tenure.Client(cluster.nodes) as client:
-                client.submit(billing)
-                with self.assertRaisesRegex(ValueError, "billing.send and newsletter.send"):
-                    client.submit(newsletter)
-            with tenure.Client(other.nodes) as client:
-                client.submit(newsletter)
-        with self.assertRaisesRegex(ValueError, "billing.send and newsletter.send"):
-            tenure.Worker([billing, newsletter])
-        tenure.Worker([billing, billing, self.send_of("newsletter", "task(name='newsletter.send')")])

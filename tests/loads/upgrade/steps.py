@@ -94,7 +94,7 @@ class Steps:
             f"LOAD_STAGE={stage}",
         ]
         labels = [f"--label=line={line}", f"--label=stage={stage}"]
-        command = ["env", *variables, sys.executable, "-m", "tenure", "worker", "releases", *labels]
+        command = ["env", *variables, sys.executable, "-m", "tenure", "worker", "releases", "--slots=4", *labels]
         worker = spawn(command, self.nodes.folder / "steps.log", self.nodes.stack)
         yield
         drain(worker)

@@ -40,7 +40,7 @@ class Traffic:
             self.start_worker(self.command(MEMBERS[0], "worker", "exec", "copy", "--slots=2", "--", "cat"), stack)
             tick = {"every_ms": 1000, "task": {"kind": "copy", "queue": True}}
             self.nodes.all[0].request("PUT", "schedules/tick", tick)
-            self.start_worker(self.python("-m", "tenure", "worker", APPLICATION), stack)
+            self.start_worker(self.python("-m", "tenure", "worker", APPLICATION, "--slots=4"), stack)
             self.start_application(stack)
             self.rounds = dict.fromkeys(clients, 0)
             pool = stack.enter_context(ThreadPoolExecutor(len(clients)))

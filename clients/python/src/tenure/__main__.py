@@ -1,4 +1,4 @@
-"""``python -m tenure worker MODULE``: run the tasks of a module, by default in the threads of one process."""
+"""``python -m tenure worker MODULE``: run the tasks of a module, like ``tenure worker``."""
 
 from __future__ import annotations
 
@@ -10,11 +10,10 @@ from ._worker import command, schedules
 DESCRIPTION = """\
 Run the @tenure.task functions of the given modules, until SIGTERM or Ctrl-C.
 
-Without --processes, all tasks share one process. `tenure worker MODULE` takes the
-same options, but by default gives each task a process of its own.
+The worker starts one process per CPU core, and each process runs one task at a time.
 
 examples:
-  python -m tenure worker jobs.py --processes auto    one process per CPU core
+  python -m tenure worker jobs.py --processes 8       eight tasks at a time
   python -m tenure worker shop.tasks --slots 100      100 concurrent I/O-bound tasks
 
 The worker connects to the nodes in TENURE_NODES, to the current `tenure context`,

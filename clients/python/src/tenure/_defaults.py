@@ -24,8 +24,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ._calls.project import Project
 from ._http import Transport
-from ._submission.project import Project
 from .aio import AsyncClient
 from .client import Client
 from .tasks import Call, task_of
@@ -121,6 +121,8 @@ def without_cluster(runner: LocalRunner) -> Iterator[None]:
 
 def submit(call: Call[T], options: Mapping[str, Any]) -> Task[T]:
     """Submit a task through the default client, or run it here."""
+    if deferred := Project.current.submit_at_commit(call, options):
+        return deferred
     if runner := local_runner():
         return runner.submit(call, options)
     _check_for_mock(call)

@@ -45,13 +45,13 @@ class LocalRunner:
     def __init__(self, attempts: int = ATTEMPTS) -> None:
         self._attempts = attempts
 
-    def submit(self, call: Call[T], options: Mapping[str, Any]) -> Task[T]:
+    def submit(self, call: Call[T], options: Mapping[str, Any], new: dict[str, Any] | None = None) -> Task[T]:
         """Run a task, and return its handle. As on a cluster, the task's error is only in that handle and the log."""
-        return self.block(partial(self._submit, call, options))
+        return self.block(partial(self._submit, call, options, new))
 
     async def submit_async(self, call: Call[T], options: Mapping[str, Any]) -> Task[T]:
         """The ``async`` variant of :meth:`submit`."""
-        return await self.wait(partial(self._submit, call, options))
+        return await self.wait(partial(self._submit, call, options, None))
 
     def run(self, call: Call[Any], new: Mapping[str, Any]) -> Any:
         """Run a described task, and return its result or raise its error."""
@@ -79,11 +79,11 @@ class LocalRunner:
         thread.shutdown(wait=False)
         return await asyncio.wrap_future(running)
 
-    def _submit(self, call: Call[T], options: Mapping[str, Any], finish: Finish) -> Task[T]:
+    def _submit(self, call: Call[T], options: Mapping[str, Any], new: dict[str, Any] | None, finish: Finish) -> Task[T]:
         # Build and check the submission as for a cluster. `given` drops the options that are not set, and `function`
         # is `None` if the call has only the name of a task type.
         options, function = given(options), function_of(call.kind)
-        new = describe(call, options=options)
+        new = new or describe(call, options=options)
         if (size := len(new["payload_text"].encode())) > INPUT_MAX:
             raise TenureError(f"the input has {size} bytes, more than the {INPUT_MAX} allowed", code="too-large")
         task = self.task(Call(function or call.kind, call.args, call.kwargs), new, finish)
@@ -104,10 +104,8 @@ class FinishedTask(Task[T]):
 
     def __init__(self, view: Mapping[str, Any], function: TaskFunction[Any, Any] | None) -> None:
         self.id, self._view = view["id"], view
-        # The inherited methods read these fields of `Task`. No task type is expected (`_of`), and no idempotency key
-        # can belong to another task (`_conflict`).
-        self._of, self._function = None, function
-        self._conflict, self._is_for_async = None, False
+        # The inherited methods read these fields of `Task`. No task type is expected (`_of`).
+        self._of, self._function, self._is_for_async = None, function, False
 
     def __await__(self) -> Generator[Any, None, T]:
         return self.result_async().__await__()
@@ -119,7 +117,7 @@ class FinishedTask(Task[T]):
         def __getattr__(self, name):
             if name in ("_http", "_ends"):
                 raise NeedsCluster("this task has finished without a cluster; use tenure.testing.cluster()")
-            raise AttributeError(name)
+            return super().__getattr__(name)
 
     def status(self) -> TaskStatus:
         return TaskStatus({"history": [], **self._view})

@@ -131,7 +131,8 @@ class Client:
           ``backoff_max``. ``jitter`` is its random part.
         * ``headers``: strings that every attempt receives.
         * ``attached_to``: a session. The task is cancelled if the session ends.
-        * ``key``: an idempotency key. A second submission with the same key returns the first task.
+        * ``key``: an idempotency key. A second submission with the same key returns the first task, or raises
+          :class:`Conflict` if its function or arguments differ.
         * ``keep``: the retention period of the finished task, one hour by default.
         * ``needs``: the labels that the worker must have.
         * ``priority``, ``tenant``: at equal priority, the tenant that currently uses the least goes first.
@@ -152,8 +153,7 @@ class Client:
         options = pop_options(SubmitOptions, kind, args, named)
         call = call_of(kind, args, named)
         new = describe(call, self.nodes, options)
-        # `submit_once` returns the task's id, and a message if the key belongs to a task of another type.
-        return Task(self._ends, *submit_once(self._http, new), function=function_of(call.kind))
+        return Task(self._ends, submit_once(self._http, new), function=function_of(call.kind))
 
     @overload
     def signal_with_start(

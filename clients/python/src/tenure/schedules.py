@@ -8,10 +8,10 @@ from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Any, Literal
 
 from ._calls.options import TaskOptions
+from ._calls.project import Project
 from ._ends import Ends
 from ._forms.fields import date_of, millis, span_of
 from ._http import escape
-from ._submission.project import Project
 from .batch.hooks import hook_of
 from .errors import NotFound
 from .submitted import Task

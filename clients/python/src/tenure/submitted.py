@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from ._base.text import printable
 from ._calls.changes import Changes, changed_fields
+from ._calls.guesses import no_attribute
 from ._calls.results import read_result
 from ._calls.status import TaskStatus
 from ._ends import Ends, ReadFuture, check_kind
@@ -33,7 +34,6 @@ from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved
 from .attempts import Wait
 from .batch._outputs import Absences, pieces, report_of, whole_result
-from .errors import Conflict
 from .steps.views import Step, step_of
 from .tasks import Call, TaskFunction
 
@@ -61,7 +61,6 @@ class Task(Generic[R_co]):
         self,
         ends: Ends,
         id: str,
-        conflict: str | None = None,
         of: TaskFunction[Any, Any] | None = None,
         function: TaskFunction[Any, Any] | None = None,
     ) -> None:
@@ -69,8 +68,6 @@ class Task(Generic[R_co]):
         self._of = of
         #: The function whose annotation applies to the result. Unlike ``of``, it does not refuse another kind.
         self._function = of or function
-        #: An error message if the submission's idempotency key belongs to a task of another type.
-        self._conflict = conflict
         #: Waits for tasks to finish. It is pinned to the current cluster, because another one could reuse the id.
         self._ends = ends.pinned()
         self._http = self._ends.http
@@ -82,8 +79,12 @@ class Task(Generic[R_co]):
     def __repr__(self) -> str:
         return f"Task({self.id})"
 
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            raise no_attribute("a task", name)
+
     def __await__(self) -> Generator[Any, None, R_co]:
-        self._check_kind()
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
         future = ReadFuture(self._result_of)
         future.add_done_callback(Wait(self.id).end)
@@ -142,7 +143,7 @@ class Task(Generic[R_co]):
             warnings.warn(message, RuntimeWarning, stacklevel=2)
         if "warning" in found:
             warnings.warn(found["warning"], RuntimeWarning, stacklevel=2)
-        return Task(self._ends, found["replay"], self._conflict, self._of, self._function)
+        return Task(self._ends, found["replay"], self._of, self._function)
 
     def signal(self, name: str, value: Any = None) -> None:
         """Send the value that :meth:`tenure.Attempt.signal` returns. The task does not have to be waiting yet.
@@ -211,10 +212,9 @@ class Task(Generic[R_co]):
     def result(self, timeout: float | None = None) -> R_co:
         """Wait until the task has finished, and return its result.
 
-        Raises :class:`TaskFailed` if the task has no result, :class:`TimeoutError` after ``timeout`` seconds, and
-        :class:`Conflict` if the task's ``key`` belongs to another function. If you call this inside a task, the calling
-        task lends its slot to other tasks while it waits. If no worker can run the task, this logs a warning after a
-        few seconds, and keeps waiting.
+        Raises :class:`TaskFailed` if the task has no result, and :class:`TimeoutError` after ``timeout`` seconds. If
+        you call this inside a task, the calling task lends its slot to other tasks while it waits. If no worker can run
+        the task, this logs a warning after a few seconds, and keeps waiting.
         """
         self._warn_in_loop("result_async()")
         with Wait(self.id):
@@ -249,7 +249,6 @@ class Task(Generic[R_co]):
 
     def _end(self, timeout: float | None) -> Steps[Any]:
         """Yield ``PENDING`` between the requests, and finally the status of the task when it has ended."""
-        self._check_kind()
         # `unserved` logs a warning if no worker can run the task. It takes one task id for each task type, and the
         # type's name does not matter for a single task.
         unserved, awaited = Unserved(), {"": self.id}
@@ -280,11 +279,6 @@ class Task(Generic[R_co]):
             warnings.warn(
                 f"this call blocks the event loop; use `await task.{coroutine}`", RuntimeWarning, stacklevel=3
             )
-
-    def _check_kind(self) -> None:
-        """Raise :class:`Conflict` if the submission has already shown that the task has another type."""
-        if self._conflict:
-            raise Conflict(self._conflict, code="conflict", hint="give each function its own key")
 
 
 def _wait_description(view: Mapping[str, Any]) -> str:

@@ -1,16 +1,8 @@
 """Functions that run as tasks: the decorator :func:`task`, and a :class:`Call` of such a function with its arguments.
 
-A worker finds a function by its task type (``kind``), which defaults to the function's name. So this module records
-where each function is defined, and warns or raises an error if two different functions have the same task type.
-
-Suppose that ``billing.send`` and ``mail.send`` are both tasks of the type ``send``. A worker that has one of them would
-also run the tasks that were meant for the other. Three checks look for such clashes, and compare the ``_Origin`` of the
-functions, the place of their definition:
-
-* ``by_kind`` refuses to give one worker two different functions for a task type.
-* ``_claim_kind`` runs when a task is submitted. It raises an error if a function from another module was submitted to
-  the same cluster under the same default name. It only warns if the other function is merely defined.
-* ``_warn_if_displaced`` warns if a worker in this process already runs the task type with another function.
+A worker finds a function by its task type (``kind``), which defaults to the function's name. Suppose that
+``billing.send`` and ``mail.send`` are both tasks of the type ``send``. Each call and each worker also names its module,
+and the cluster matches the two. A function with an explicit ``name`` names no module, so it may move, or be a stub.
 
 Other decorators may be written above ``@tenure.task``, such as ``@traced``. The function's name in its module then
 refers to their wrapper, and a worker must call that wrapper. ``_as_defined`` finds the wrapper from the task, and
@@ -24,7 +16,6 @@ import inspect
 import json
 import os
 import sys
-import warnings
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -32,8 +23,10 @@ from functools import partial, update_wrapper
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, overload
 from weakref import WeakValueDictionary
 
-from ._base.decorators import is_same_code, wrapped_by
+from ._base.decorators import wrapped_by
+from ._calls.guesses import no_attribute, refuse_guess_for, refuse_guessed_option
 from ._calls.options import DECLARED, SubmitOptions, TaskOptions, fields_of, given
+from ._calls.project import Project
 from ._calls.retries import Errors, classes_of
 from ._calls.signatures import takes
 from ._forms.arguments import Parameters
@@ -74,10 +67,11 @@ class TaskFunction(Generic[P, R_co]):
         **options: Unpack[TaskOptions],
     ) -> None:
         # Check and store the options.
+        refuse_guessed_option(options)
         check_options(options, TaskOptions)
         update_wrapper(self, function)
-        #: The task type. It defaults to the function's name.
-        self.kind = name or function.__name__
+        self._name = name
+        self._set_kind()
         #: The options that the decorator has set.
         self._declared = given(options)
         # Convert the options to request fields only to validate them, so that a wrong value fails at the definition.
@@ -100,23 +94,21 @@ class TaskFunction(Generic[P, R_co]):
             foreign = None if any(wrapped_by(function, TaskFunction)) else getattr(function, method, None)
             vars(self)[method] = foreign or getattr(type(self), method).__get__(self)
 
-        # Record the facts by which two functions with one task type are told apart.
         self._origin = _Origin.of(function)
-        #: The function that ``@tenure.task`` has marked, without the decorators above the task.
-        self._marked = function
-        self._has_chosen_kind = name is not None
-        #: True if a worker of this process runs the function.
-        self._owns_kind = False
+        #: The field with which a call names the module of this function.
+        self._identity = {} if name else {"module": self._origin.module}
         #: A framework such as Django may wrap the arguments and the result in data of its own. It then sets these two
         #: functions, which unwrap the values for hooks.
         self._shown_call: Callable[[Any, Any], tuple[Sequence[Any], Mapping[str, Any]]] | None = None
         self._shown_result: Callable[[Any], Any] | None = None
 
-        # Register the task. A local function or a lambda with an explicit name is left out of the search for clashes.
-        if name is None or self._origin.has_path:
-            _DEFINED.setdefault(self.kind, {})[self._origin.module, self._origin.name] = self._origin
         MARKED[id(self)] = self
-        self._warn_if_displaced()
+
+    def _set_kind(self) -> None:
+        """Set the task type. It begins with a Django project's ``PREFIX``, which a chosen name may have already."""
+        prefix = Project.current.prefix()
+        #: The task type. It defaults to the function's name.
+        self.kind: str = prefix + (self._name.removeprefix(prefix) if self._name else vars(self)["__name__"])
 
     def _set_function(self, function: Callable[P, R_co]) -> None:
         """Set the function that this task calls: the marked one, or the wrapper of the decorators above it."""
@@ -135,7 +127,10 @@ class TaskFunction(Generic[P, R_co]):
             # A decorator above tells an `async` function by its `__code__`, or before Python 3.11 by this mark.
             if name == "_is_coroutine" and self._is_async:
                 return asyncio.coroutines._is_coroutine
-            return getattr(object.__getattribute__(self, "function"), name)
+            try:
+                return getattr(object.__getattribute__(self, "function"), name)
+            except AttributeError:
+                raise no_attribute("a task function", name) from None
 
     def __reduce__(self) -> str:
         # Like a function, it is pickled by its name.
@@ -163,7 +158,10 @@ class TaskFunction(Generic[P, R_co]):
 
         To set options, write ``function.with_args(…).submit(…)``. In the tests of a Django project, and under
         :func:`tenure.testing.immediate`, the task runs without a cluster before this method returns.
+
+        Inside a transaction of Django, the task is submitted at the commit, and the handle works from then on.
         """
+        refuse_guess_for(self.function, kwargs)
         return self.with_args(*args, **kwargs).submit()
 
     @overload
@@ -176,6 +174,7 @@ class TaskFunction(Generic[P, R_co]):
 
     async def delay_async(self, /, *args: Any, **kwargs: Any) -> Task[Any]:
         """Submit a task like :meth:`delay`, without blocking the event loop."""
+        refuse_guess_for(self.function, kwargs)
         return await self.with_args(*args, **kwargs).submit_async()
 
     def _options(self) -> dict[str, Any]:
@@ -188,9 +187,13 @@ class TaskFunction(Generic[P, R_co]):
         """
         return fields_of({name: value for name, value in self._options().items() if name in DECLARED})
 
+    def _safeguards(self) -> dict[str, Any]:
+        """Return the restrictions that a worker announces. The cluster applies them however a task was submitted."""
+        return {name: self._declared[name] for name in _SAFEGUARDS if self._declared.get(name)}
+
     def _left_to_submitter(self) -> list[str]:
         """Return the options of the decorator that a worker cannot declare."""
-        return [name for name, value in self._declared.items() if value and name not in DECLARED]
+        return [name for name, value in self._declared.items() if value and name not in (*DECLARED, *_SAFEGUARDS)]
 
     def _as_defined(self) -> TaskFunction[Any, Any]:
         """Return this task with the decorators that stand above it in its module."""
@@ -212,41 +215,6 @@ class TaskFunction(Generic[P, R_co]):
             decorated._set_function(wrapper)
             self._decorated = decorated
         return decorated
-
-    def _claim_kind(self, nodes: tuple[str, ...]) -> None:
-        """Raise an error or warn if the workers of a cluster could confuse this function with another one.
-
-        ``nodes`` has the addresses of the cluster, and serves only to identify it.
-        """
-        self._warn_if_displaced()
-        # A worker of this process runs this very function, so it is known to be the one that the task type means.
-        if self._owns_kind:
-            return
-        # Submitting two functions under one default name is an error. With an explicit name it is not, because one
-        # function may be a stub of the other.
-        if not self._has_chosen_kind:
-            first = _SUBMITTED.setdefault((nodes, self.kind), self._origin)
-            # `first` is the first function that this process has submitted to the cluster under this task type.
-            if first.is_in_other_module(self._origin):
-                raise _same_kind(self.kind, first, self._origin)
-        # Another function that is merely defined with this task type causes a warning.
-        for other in filter(self._origin.is_rival, tuple(_DEFINED.get(self.kind, {}).values())):
-            warnings.warn(str(_same_kind(self.kind, self._origin, other)), RuntimeWarning, stacklevel=5)
-
-    def _warn_if_displaced(self) -> None:
-        """Warn if a worker of this process has another function for this kind, such as an earlier definition."""
-        for functions in tuple(SERVED.values()):
-            if self._differs_from(served := functions.get(self.kind, self)):
-                warnings.warn(
-                    f"a worker of this process runs `{self.kind}` with another function: {served._origin}, "
-                    f"not {self._origin}; start a new worker, or rename one of them",
-                    RuntimeWarning,
-                    stacklevel=1,
-                )
-
-    def _differs_from(self, other: TaskFunction[Any, Any]) -> bool:
-        """Return true unless the two tasks have the same code, or are one function that was imported twice."""
-        return not is_same_code(self._marked, other._marked) and not self._origin.is_same(other._origin)
 
     def _arguments(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         """Decode the input of a task into positional and keyword arguments. Invalid input fails the task."""
@@ -294,11 +262,13 @@ class Call(Generic[R_co]):
 
     def submit(self, **options: Unpack[SubmitOptions]) -> Task[R_co]:
         """Submit a task through :func:`tenure.default_client`, with the options of :meth:`tenure.Client.submit`."""
+        refuse_guessed_option(options)
         check_options(options, SubmitOptions)
         return DefaultClient.submit(self, options)
 
     async def submit_async(self, **options: Unpack[SubmitOptions]) -> Task[R_co]:
         """Submit a task like :meth:`submit`, without blocking the event loop."""
+        refuse_guessed_option(options)
         check_options(options, SubmitOptions)
         return await DefaultClient.submit_async(self, options)
 
@@ -332,9 +302,12 @@ def task(
 ) -> TaskFunction[P, R] | Callable[[Callable[P, R]], TaskFunction[P, R]]:
     """Mark a regular or ``async`` function as a task that workers can run.
 
-    ``name`` is the task type, and defaults to the function's name. With ``retry_on``, only the listed exceptions and
-    :class:`tenure.Retry` cause a retry. The exceptions in ``pause_on`` pause the task, which uses no retry and undoes
-    nothing. The other options are defaults for the options of :meth:`tenure.Client.submit`.
+    ``name`` is the task type. Without it, the type is the function's name, and a call goes only to the workers that
+    have the function from the same module.
+
+    With ``retry_on``, only the listed exceptions and :class:`tenure.Retry` cause a retry. The exceptions in
+    ``pause_on`` pause the task, which uses no retry and undoes nothing. ``at_most_once`` and ``limits`` hold however
+    the task is submitted. The other options are defaults for the options of :meth:`tenure.Client.submit`.
     """
 
     def mark(function: Callable[P, R]) -> TaskFunction[P, R]:
@@ -393,8 +366,6 @@ def by_kind(functions: Iterable[Callable[..., Any]]) -> dict[str, TaskFunction[A
             raise _same_kind(function.kind, first._origin, function._origin)
     if not found:
         raise ValueError("a worker needs at least one function that is marked with @tenure.task")
-    for function in found.values():
-        function._owns_kind = True
     return found
 
 
@@ -410,27 +381,17 @@ class _Origin:
     @staticmethod
     def of(function: Callable[..., Any]) -> _Origin:
         inner = inspect.unwrap(function)
-        module = module_name(getattr(inner, "__module__", None) or "")
+        module = getattr(inner, "__module__", None) or ""
+        # `multiprocessing` imports the main script as `__mp_main__`.
+        module = module_name("__main__" if module == "__mp_main__" else module)
         code = inner.__code__ if inspect.isfunction(inner) else None
         file, line = (os.path.realpath(code.co_filename), code.co_firstlineno) if code else (module, 0)
         return _Origin(module, getattr(inner, "__qualname__", repr(inner)), file, line)
-
-    def __str__(self) -> str:
-        return f"{self.module}.{self.name} (line {self.line})"
 
     @property
     def has_path(self) -> bool:
         """True if the function can be imported by name, unlike a ``<lambda>`` or a function in ``<locals>``."""
         return "<" not in self.name
-
-    def is_rival(self, other: _Origin) -> bool:
-        """Return true if two different functions compete for a task type: their modules, classes or names differ."""
-        # A function with the same module and name is only a redefinition, as in a notebook.
-        return self.is_in_other_module(other) or (self.name != other.name and self.has_path and other.has_path)
-
-    def is_in_other_module(self, other: _Origin) -> bool:
-        """Return true if the other function is in another module, and so is no version of this one."""
-        return self.module != other.module and self.file != other.file
 
     def is_same(self, other: _Origin) -> bool:
         """Return true for one function of a file that was imported under two names."""
@@ -449,7 +410,8 @@ def _is_json(payload: bytes) -> bool:
 
 def _same_kind(kind: str, first: _Origin, second: _Origin) -> ValueError:
     return ValueError(
-        f"{first.module}.{first.name} and {second.module}.{second.name} are both tasks of the type `{kind}`; "
+        f"{first.module}.{first.name} and {second.module}.{second.name} are both tasks of the type `{kind}`, "
+        "and a worker has one function for each type; "
         f'give one of them another name, as in @tenure.task(name="{second.module}.{kind}")'
     )
 
@@ -460,13 +422,7 @@ MARKED: WeakValueDictionary[int, TaskFunction[Any, Any]] = WeakValueDictionary()
 #: The functions that each process of a worker calls first.
 START_HOOKS: list[Callable[[], object]] = []
 
-#: The functions of each :class:`tenure.Worker` that has not ended, by the id of the worker and by kind.
-SERVED: dict[int, Mapping[str, TaskFunction[Any, Any]]] = {}
-
-#: The origins of the defined task functions by task type, and then by module and name.
-_DEFINED: dict[str, dict[tuple[str, str], _Origin]] = {}
-
-#: The origin of the first function that was submitted under its own name, by cluster and kind.
-_SUBMITTED: dict[tuple[tuple[str, ...], str], _Origin] = {}
+#: The options that hold even for a task that was submitted without them.
+_SAFEGUARDS = ("at_most_once", "limits", "one_per")
 
 __all__ = ["Call", "TaskFunction", "on_process_start", "task"]

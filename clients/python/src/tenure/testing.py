@@ -19,13 +19,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 from unittest import mock
 
+from ._calls.project import Project
 from ._defaults import using_runner, without_cluster
 from ._forms.resources import Resources
 from ._forms.values import dumps
 from ._http import Transport
 from ._immediate import ATTEMPTS, LocalRunner
 from ._submission.describe import describe
-from ._submission.project import Project
 from ._testing import dev
 from ._testing.chaos import InjectedFault
 from ._testing.cluster import Cluster

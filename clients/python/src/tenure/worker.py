@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import weakref
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -16,7 +15,7 @@ from ._worker.reports import Notes
 from ._worker.signals import draining
 from ._worker.supervisor import SLOTS, STOP_WAIT, Supervisor, process_plan
 from .client import Client
-from .tasks import SERVED, by_kind
+from .tasks import by_kind
 
 
 class Worker:
@@ -58,14 +57,8 @@ class Worker:
         known, offer = by_kind(functions), offer_of(resources or {}, gpu_ids)
         if processes is not None:
             limits: dict[str, Any] = {"slots": slots, "max_tasks": max_tasks, "max_memory": max_memory}
-            plan = process_plan(
-                modules.sources_of(known),
-                sorted(known),
-                takes_all=False,
-                processes=processes,
-                stop_wait=stop_wait,
-                **limits,
-            )
+            sources = modules.sources_of(known)
+            plan = process_plan(sources, sorted(known), processes=processes, stop_wait=stop_wait, **limits)
         elif max_tasks is None and max_memory is None:
             # A thread of this process takes the place of a single child process.
             plan = Plan(lambda listener, *_: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)
@@ -77,8 +70,6 @@ class Worker:
             )
         http, notes = (client or Client())._http, Notes(event=note, routine=lambda line: None)
         self._supervisor = Supervisor(plan, lambda _: http, notes, ttl=ttl, name=name, labels=labels or {}, offer=offer)
-        SERVED[id(self)] = known
-        self._forget = weakref.finalize(self, SERVED.pop, id(self))
 
     def stop(self) -> None:
         """Stop accepting tasks. :meth:`run` returns once the running tasks have finished."""
@@ -91,8 +82,5 @@ class Worker:
         """
         if modules.is_loading:
             raise RuntimeError('child processes import this module; run the worker under `if __name__ == "__main__":`')
-        try:
-            with draining(self.stop, owns_process=False):
-                self._supervisor.run()
-        finally:
-            self._forget()
+        with draining(self.stop, owns_process=False):
+            self._supervisor.run()

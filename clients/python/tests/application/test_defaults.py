@@ -56,10 +56,10 @@ class WithCluster(SharedCluster):
 
     def test_a_call_is_submitted_with_options(self):
         task = greet.with_args("ann").submit(key=self.name)
-        assert tenure.Call("greet", ["bob"]).submit(key=self.name).id == task.id
+        assert greet.with_args("ann").submit(key=self.name).id == task.id
 
     def test_an_unknown_option_is_refused_with_the_known_ones(self):
-        with self.assertRaisesRegex(TypeError, "`countdown` is not an option; use one of .*start"):
+        with self.assertRaisesRegex(TypeError, "`countdown` is not an option; use `start`"):
             greet.with_args("ann").submit(countdown=3)
 
     def test_a_signal_needs_no_value(self):

@@ -25,7 +25,7 @@ def back_up(folder="/"):
 def unserved(count: int): ...
 
 
-@tenure.task
+@tenure.task(name="await_go")
 def await_go():
     return tenure.current().signal("go")
 
@@ -133,6 +133,8 @@ class ScheduleSets(SharedCluster):
             assert schedules.deploy().unchanged == planned
             return bool(planned)
 
+        for limit in "xy":
+            self.client._http.send("PUT", f"/v1/limits/{limit}", {"at_once": 1})
         many = {"at_most_once": True, "limits": ["y", "x"], "resources": {"cpus": 1}, "needs": {"a": "b"}, "start": 1}
         many |= {"tenant": "t", "jitter": "full", "backoff": 5, "keep": 60, "on_failure": back_up, "priority": 1}
         calls = [back_up, back_up.with_args("a"), back_up.with_args("b")]
@@ -211,6 +213,11 @@ class ScheduleSets(SharedCluster):
         run = self.client.schedules.run("sweep")
         cancelled = f"shop: cancelled {run.id}, a run of sweep that this code cannot run"
         assert self.deploy(PROGRAM.partition("@")[0]) == (0, f"shop: removed sweep\n{cancelled}\n")
+
+    def test_a_function_that_has_moved_leaves_no_run_for_its_old_module(self):
+        self.deploy(PROGRAM.format("moved"))
+        run = self.client.schedules.run("moved")
+        assert f"cancelled {run.id}" in self.deploy('__name__ = "elsewhere"' + PROGRAM.format("moved"))[1]
 
     def test_an_old_worker_may_finish_a_workflow(self):
         new = PROGRAM.format("flow")

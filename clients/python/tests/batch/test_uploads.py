@@ -20,6 +20,8 @@ TOLERANCE = 20
 
 class Estimate(RealCluster):
     def test_the_reserve_of_a_job_grows_as_its_tasks_do(self) -> None:
+        for limit in "abcd":
+            self.tenure("limit", "set", limit, "--at-once", "1")
         usual = self.surplus(10)
         assert usual > 0
         for size, limits, margin in (

@@ -65,7 +65,7 @@ class Options(unittest.TestCase):
     def test_each_field_of_the_server_has_an_option(self) -> None:
         samples = [*SHARED.items(), *SINGLE.items(), ("start", datetime.now()), ("deadline", datetime.now())]
         fields = {field for name, value in samples for field in self.sent("kind", **{name: value})}
-        assert properties("NewTask") - fields == {"payload_base64"}
+        assert properties("NewTask") - fields == {"payload_base64", "module"}
         assert all(sent_fields({name: value}).keys() <= properties("NewTask") for name, value in samples)
 
         dates = {*self.scheduled("kind", every=1), *self.scheduled("kind", cron="@daily", on_failure=tenure.Hook("a"))}

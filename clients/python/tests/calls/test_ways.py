@@ -63,7 +63,7 @@ def samples(kind: str, session: str) -> dict[str, Sample]:
 
 class Table(TestCase):
     def test_it_has_each_option(self) -> None:
-        others = {"kind", "payload", "payload_text", "payload_base64", "queue"}
+        others = {"kind", "payload", "payload_text", "payload_base64", "queue", "module"}
         assert {row["HTTP"] for row in TABLE} == properties("NewTask") - others
         assert {row["Python"] for row in TABLE} == FIELDS.keys()
 
@@ -88,6 +88,8 @@ class Ways(RealCluster):
             sample = samples(kind, self.session)[row["HTTP"]]
             if (option := form(row, sample)) is None:
                 continue
+            if row["HTTP"] == "limits":
+                self.tenure("limit", "set", f"my-{kind}", "--at-once", "9")
             if expected == "HTTP":
                 expected = "yes" if self.id().endswith("http") else "no"
             with self.subTest(kind):
@@ -135,12 +137,12 @@ class Ways(RealCluster):
             assert self.send("POST", f"jobs/{kind}/retry", {})["retried"] == 1
 
         def replay(kind: str, fields: Any) -> None:
-            cause = submit("cause", {})
+            cause = submit("cause", {"deadline_in_ms": 1})
             # It dies of its deadline if it waits for a task already, and otherwise with another task.
             dead = submit(kind, {**fields, **({"deadline_in_ms": 1} if "after" in fields else {"after": [cause]})})
-            self.client.task(cause).cancel()
-            self.assertRaises(tenure.TaskFailed, self.client.result, dead, 60)
-            self.send("POST", "tasks:replay", {"tasks": [dead]})
+            for task in (cause, dead):
+                self.assertRaises(tenure.TaskFailed, self.client.result, task, 60)
+            self.send("POST", "tasks:replay", {"tasks": [cause, dead]})
             assert self.newest(kind)["id"] != dead
 
         def in_attempt(path: str, body: Any, fails: bool = True) -> None:

@@ -124,14 +124,14 @@ class Command(RealCluster):
             worker.send_signal(signal.SIGHUP)
         assert worker.poll() is None
 
-    def test_a_django_script_gets_its_own_command_with_processes(self) -> None:
+    def test_a_django_script_gets_its_own_command(self) -> None:
         (self.folder / "manage.py").write_text("import os, sys; print(*sys.argv[1:], os.environ['TENURE_NODES'])")
 
         def forwarded(*flags: str) -> str:
             command = [sys.executable, "-m", "tenure._worker", "--node", "127.0.0.1:1", "manage.py", *flags]
             return subprocess.check_output(command, cwd=self.folder, text=True).strip()
 
-        assert forwarded("--queue", "mail") == "tenure_worker --processes auto --queue mail 127.0.0.1:1"
+        assert forwarded("--queue", "mail") == "tenure_worker --queue mail 127.0.0.1:1"
         assert forwarded("--slots=8") == "tenure_worker --slots=8 127.0.0.1:1"
 
 

@@ -19,7 +19,7 @@ def gibibytes(_: int) -> int:
 class Resources(RealCluster):
     def test_attempts_get_their_own_gpus_before_the_import(self) -> None:
         offer = ["--cpus=4", "--memory=8G", "--gpu-ids=a,b", "--resource=licence=1"]
-        self.python("-m", "tenure", "worker", str(TESTS / "resources/devices.py"), *offer)
+        self.python("-m", "tenure", "worker", str(TESTS / "resources/devices.py"), "--slots=4", *offer)
         tasks = [self.client.submit("hold", name, resources=ONE_GPU) for name in "xy"]
         self.until(lambda: all((self.folder / name).exists() for name in "xy"))
         whole = {"cpus": 4, "memory": 8 << 30, "gpus": 2, "licence": 1}

@@ -14,7 +14,7 @@ LICENCE = {"licence": 1}
 
 class Processes(RealCluster):
     def test_the_next_task_begins_when_the_process_has_ended(self) -> None:
-        self.python("-m", "tenure", "worker", str(TESTS / "resources/devices.py"), "--resource=licence=1")
+        self.python("-m", "tenure", "worker", str(TESTS / "resources/devices.py"), "--slots=4", "--resource=licence=1")
         pid = self.client.submit("look").result(60)["pid"]
         holder = self.client.submit("hold", "begun", resources=LICENCE)
         self.until((self.folder / "begun").exists)

@@ -105,20 +105,17 @@ class PlainProject(unittest.TestCase):
             lines = self.python(*words, cwd=self.old, DJANGO_SETTINGS_MODULE="settings")
             self.assertEqual((lines, run.status().state), (["orders: removed orders.digest"], "waiting"))
 
-    def test_a_task_type_without_the_prefix_gets_warnings_and_can_be_renamed(self):
+    def test_every_task_type_gets_the_prefix_once(self):
         with (self.old / "settings.py").open("a") as settings:
-            settings.write('TENURE = {"PREFIX": "shop/"}\n')
+            settings.write('import early\nTENURE = {"PREFIX": "shop/"}\n')
+        (self.old / "early.py").write_text("import tenure\n@tenure.task\ndef early(): ...\n")
         with (self.old / "orders" / "tasks.py").open("a") as tasks:
             tasks.write('@tenure.task(name="shop/fire")\ndef fire():\n    return 1\n')
-            tasks.write('old_fire = tenure.task(name="fire")(fire.function)\n')
-        code = "from django.core import checks; print(*checks.run_checks())"
-        warnings = "".join(self.python(self.old / "manage.py", "shell", "-c", code))
-        with tenure.testing.cluster() as cluster, self.worker(self.old):
-            self.assertEqual([cluster.submit(kind).result(LONG) for kind in ("fire", "shop/fire")], [1, 1])
-        for text in (warnings, (self.folder / "log").read_text()):
-            for kind in ("ship", "fire"):
-                self.assertIn(f'@tenure.task(name="shop/{kind}")', text)
-            self.assertNotIn("`shop/fire`", text)
+        with tenure.testing.cluster(), self.worker(self.old):
+            kinds = "runs shop/count, shop/early, shop/fire, shop/ship, shop/sweep for"
+            until(lambda: kinds in (self.folder / "log").read_text())
+            code = "from orders.tasks import fire; print(fire.delay().result())"
+            self.assertEqual(self.python(self.old / "manage.py", "shell", "-c", code)[-1], "1")
 
     def test_a_reloading_worker_waits_for_broken_tasks(self):
         tasks = self.old / "orders" / "tasks.py"

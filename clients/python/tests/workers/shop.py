@@ -55,7 +55,7 @@ def serve(orders):
 
 
 @tenure.task
-def use_queue(name, daemon=None):
+def use_queue(name: str, daemon=None):
     jobs.KEPT["attempt"] = tenure.current()
     if name not in jobs.KEPT:
         jobs.KEPT[name] = queue.SimpleQueue()

@@ -20,7 +20,7 @@ from workers import boundaries
 
 class Boundaries(RealCluster):
     def start(self) -> subprocess.Popen[bytes]:
-        return self.python("-m", "tenure", "worker", boundaries.__file__)
+        return self.python("-m", "tenure", "worker", boundaries.__file__, "--slots=4")
 
     def test_a_function_that_goes_on_after_its_wait_is_stopped(self) -> None:
         self.start()

@@ -71,7 +71,7 @@ class StepLimits(RealCluster):
 
     def test_a_neighbour_with_steps_goes_on_in_another_process(self) -> None:
         export = self.client.submit("export")
-        self.python("-m", "tenure", "worker", "limits")
+        self.python("-m", "tenure", "worker", "limits", "--slots=4")
         self.until((self.folder / "pages").exists)
         assert self.client.submit("notify", "polite").result(60) != export.result(60)
         self.until(lambda: not is_alive(export.result()))
@@ -81,7 +81,7 @@ class StepLimits(RealCluster):
     def test_a_neighbour_without_steps_is_neither_awaited_nor_ended_and_the_blocked_code_never_goes_on(self) -> None:
         plain = self.client.submit("plain")
         tasks = self.client.submit("notify", "polite"), self.client.submit("notify_async", "stubborn")
-        self.python("-m", "tenure", "worker", "limits")
+        self.python("-m", "tenure", "worker", "limits", "--slots=4")
         pids = [task.result(60) for task in tasks]
         for name in ("polite", "stubborn"):
             os.close(os.open(self.folder / name, os.O_WRONLY | os.O_NONBLOCK))

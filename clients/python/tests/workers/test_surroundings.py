@@ -11,7 +11,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from real_cluster import TESTS, RealCluster, is_alive
+from real_cluster import TESTS, RealCluster, in_threads, is_alive
 
 import tenure
 from tenure._processes.cores import quotas
@@ -56,7 +56,7 @@ class Surroundings(RealCluster):
         (self.folder / "app.py").write_text(IMPORT)
 
     def worker(self, *flags: str) -> subprocess.Popen[bytes]:
-        return self.python("-m", "tenure", "worker", "app", *flags)
+        return self.python("-m", "tenure", "worker", "app", *in_threads(flags))
 
     def fails(self, text: str, kind: str, *args: object) -> None:
         with self.assertRaisesRegex(tenure.TaskFailed, text):
@@ -149,11 +149,8 @@ class Surroundings(RealCluster):
 
     def test_options_that_a_submission_by_name_lacks_are_named(self) -> None:
         self.worker()
-        self.client.submit("charge", at_most_once=True).result(60)
-        assert "must set at_most_once, priority\n" in self.said() and "may run twice" not in self.said()
-        task = self.client.submit("charge")
-        task.result(60)
-        assert "may run twice" in self.tenure("task", "logs", task.id)
+        assert self.client.submit("charge").result(60) is None
+        assert "the submission must set priority\n" in self.said()
 
     def test_kinds_can_be_chosen_and_a_clash_is_named(self) -> None:
         (self.folder / "other.py").write_text("import tenure\n@tenure.task\ndef same(): pass")
@@ -162,16 +159,12 @@ class Surroundings(RealCluster):
         assert "both tasks of the type `same`" in self.said()
         self.worker("other", "--kind", "same", "--kind", "wrapped")
         self.until(lambda: "runs same, wrapped for" in self.said())
-        assert "uses other.same (line 2), not jobs.same" in self.said()
 
-    def test_a_task_that_is_only_imported_is_named_and_left_out(self) -> None:
+    def test_a_worker_runs_all_imported_tasks(self) -> None:
         (self.folder / "gpu.py").write_text("import tenure\n@tenure.task\ndef train(): pass")
         own = "class Reports:\n @staticmethod\n @tenure.task\n def monthly(): pass"
         (self.folder / "app.py").write_text(f"import gpu, tenure\n{own}")
         self.worker()
-        self.until(lambda: "runs monthly for" in self.said())
-        assert "skips the imported tasks train;" in self.said()
-        self.worker("--all-tasks")
         self.until(lambda: "runs monthly, train for" in self.said())
 
     @unittest.skipUnless(importlib.util.find_spec("gevent"), "needs gevent")
@@ -193,7 +186,7 @@ class Surroundings(RealCluster):
     def test_the_first_process_collects_orphans_and_ends_on_the_second_signal(self) -> None:
         if subprocess.run("unshare -rpf true", shell=True, capture_output=True).returncode:
             self.skipTest("needs namespaces")
-        command = ["unshare", "-rpf", "--kill-child", sys.executable, "-m", "tenure", "worker", "app"]
+        command = ["unshare", "-rpf", "--kill-child", sys.executable, "-m", "tenure", "worker", "app", "--slots=4"]
         outer = self.python("-c", f"import os; os.execvp('unshare', {command})")
         self.client.submit("orphans").result(60)
         (first,) = children_of(outer.pid)

@@ -116,6 +116,12 @@ def _jitter(name: str) -> str:
     return name
 
 
+def _key(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f'`key` takes a string, such as "order/17", not {key!r}')
+    return key
+
+
 def _one_per(name: object) -> str:
     if not isinstance(name, str):
         raise TypeError(f'`one_per` takes a string, such as "customer/17", not {name!r}')
@@ -149,7 +155,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "start": lambda when: moment("start", when),
     "deadline": lambda when: moment("deadline", when),
     "on_failure": lambda hook: {"on_failure": hook},  # A hook is a task itself, which `sent_fields` describes.
-    "key": lambda key: {"once_key": key} if key else {},
+    "key": lambda key: {"once_key": _key(key)} if key != "" else {},
     "after": lambda tasks: {"after": [*map(_id, tasks)]} if tasks else {},
     "after_any": lambda tasks: {"after": [*map(_id, tasks)], "any_end": True} if tasks else {},
     "attached_to": lambda session: {"attached_to": session if isinstance(session, str) else SessionId.of(session)},

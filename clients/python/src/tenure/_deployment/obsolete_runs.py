@@ -27,10 +27,10 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from .._base.text import printable
+from .._calls.project import Project
 from .._forms.fields import decoded
 from .._forms.released.inputs import header_in
 from .._http import Transport
-from .._submission.project import Project
 from ..errors import Fatal, TenureError
 from ..tasks import MARKED, TaskFunction
 
@@ -87,7 +87,9 @@ class ObsoleteRuns:
         stored = self._read(run["id"], "/input")
         payload, header = decoded(stored, "input"), header_in(stored.get("headers", {}), run["kind"])
         functions = _functions_of(run["kind"])
-        for function in functions:
+        module = run["options"].get("module")
+        # A function that has moved to another module does not get the runs that name the old one.
+        for function in (it for it in functions if module is None or it._identity.get("module", module) == module):
             try:
                 # Decode the input as a worker would. This raises `Fatal` if it does not fit the function.
                 function._arguments(payload, header)

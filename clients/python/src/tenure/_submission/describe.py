@@ -21,6 +21,7 @@ from types import MappingProxyType
 from typing import Any
 
 from .._attempt.context import refuse_outside_step
+from .._calls.guesses import refuse_guess
 from .._calls.options import fields_of, given, merged
 from .._forms.expected import Placeholder
 from .._forms.foreign import NO_ARGUMENTS, plain_input
@@ -111,9 +112,9 @@ def resolve(
         function, options = adapted.function, adapted.options
     else:
         function = as_task(call.kind)
-        function._claim_kind(nodes)
         options = function._options()
-    return {"kind": function.kind, "payload_text": function._parameters.write(call.args, call.kwargs)}, options
+    new = {"kind": function.kind, "payload_text": function._parameters.write(call.args, call.kwargs)}
+    return new if way is None else {**new, **function._identity}, options
 
 
 def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[Any]:
@@ -146,6 +147,10 @@ def pop_options(known: type, kind: object, args: Sequence[Any], named: dict[str,
     and are removed from ``named``. Raises :class:`TypeError` for a name that could mean either.
     """
     options = {name: named.pop(name) for name in [*named] if name in known.__annotations__}
+    if named:
+        # The rest goes to the function, whose `**kwargs` would swallow an option of another task queue.
+        function = function_of(flattened(kind, args, {})[0])
+        refuse_guess(named.keys() - (function._parameters._signature.parameters if function else ()))
     if not options or isinstance(kind, Call):
         return options
     # If `kind` is a `functools.partial`, look at the function inside it. `bound` has the partial's named arguments.

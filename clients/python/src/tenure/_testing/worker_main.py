@@ -55,7 +55,6 @@ def _supervisor(settings: Settings, http: Transport) -> Supervisor:
         max_tasks=None,
         max_memory=None,
         stop_wait=STOP_WAIT,
-        takes_all=False,
     )
     notes = Notes(event=lambda line: None, routine=lambda lines: None)
     return Supervisor(

@@ -6,7 +6,6 @@ import argparse
 import os
 import sys
 
-from .._processes.cores import cores
 from ..errors import TenureError
 from . import command
 from .command.connection import add_connection_options, choose_cluster
@@ -33,7 +32,7 @@ def main(words: list[str]) -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("modules", nargs="+", metavar="MODULE", help="a module name or a file path")
-    command.add_options(parser, prefers_processes=True)
+    command.add_options(parser)
     add_connection_options(parser)
     try:
         if script := next(filter(is_django_script, words), None):
@@ -43,19 +42,15 @@ def main(words: list[str]) -> int:
     except TenureError as error:
         command.say(f"error: {error}")
         return 2
-    if options.processes is None and options.slots is None:
-        options.processes = cores()
     return command.run(options.modules, vars(options))
 
 
 def _run_django(script: str, words: list[str]) -> None:
-    """Replace this process with ``manage.py tenure_worker``, whose own default is one process with threads."""
+    """Replace this process with ``manage.py tenure_worker``."""
     parser = argparse.ArgumentParser(prog="tenure worker", add_help=False, allow_abbrev=False)
     add_connection_options(parser)
     options, rest = parser.parse_known_args(words)
     choose_cluster(options)
-    if not any(word.partition("=")[0] in ("--processes", "--slots") for word in rest):
-        rest = ["--processes", "auto", *rest]
     os.execv(sys.executable, [sys.executable, script, "tenure_worker", *rest])
 
 

@@ -31,7 +31,6 @@ from .._attempt.context import CURRENT
 from .._base.clock import now
 from .._processes.marks import marked, set_mark
 from .._processes.sources import Imports
-from .._submission.project import Project
 from ..errors import Stopped
 from . import capture, modules, programs, schedules, signals
 from .job import Job
@@ -103,11 +102,9 @@ class _ProcessRunner(Runner):
         self._selector.register(channel.socket, selectors.EVENT_READ)
 
     def prepared(self) -> None:
-        kinds, takes_all = self._setup.kinds, self._setup.takes_all
         # Tasks are looked up only after the start hooks, because a hook may import further ones.
-        self._functions = modules.find(self._modules, kinds, takes_all=takes_all, note=self._notes.append)
+        self._functions = modules.find(self._modules, self._setup.kinds)
         # Collect the warnings about the application, which the supervisor prints.
-        self._notes += Project.current.notes(self._functions)
         if self._setup.checks_schedules:
             self._notes += schedules.notes()
 

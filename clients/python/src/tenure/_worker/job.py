@@ -193,9 +193,6 @@ class Job:
     def _with_arguments(self) -> Callable[[], Any]:
         if self.function is None:
             raise LookupError(f"the modules of the worker have changed, and have no task `{self.start.kind}`")
-        if self.start.may_repeat and self.function._declared.get("at_most_once"):
-            text = "%s may run twice: the decorator of `%s` sets at_most_once, but the submission did not"
-            logging.getLogger("tenure").warning(text, self.start.task, self.start.kind)
         args, kwargs = self.state.arguments()
         return partial(self.function.function, *args, **kwargs)
 

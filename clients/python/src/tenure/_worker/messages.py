@@ -39,8 +39,6 @@ class Setup(NamedTuple):
     measures_memory: bool
     #: The number of ``async`` functions that may wait without a slot.
     async_max: int
-    #: True if the child also runs the tasks that are defined in other modules, which ``modules`` import.
-    takes_all: bool
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
     #: A number that all programs started by the child inherit, so that they can be found (``_processes/marks.py``).
@@ -166,8 +164,8 @@ class Ready(NamedTuple):
     kinds: list[str]
     #: The child's environment variables that begin with ``TENURE_``. A module may have set them.
     settings: dict[str, str]
-    #: The options of the kinds that have any, for tasks that are submitted by name.
-    defaults: dict[str, dict[str, Any]]
+    #: The fields ``defaults``, ``modules`` and ``safeguards`` of the registration, each by kind.
+    declared: dict[str, dict[str, Any]]
     #: Warnings about the application, which the worker prints once.
     notes: list[str]
     has_abort_hooks: bool = False

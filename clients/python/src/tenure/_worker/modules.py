@@ -12,8 +12,7 @@ import importlib
 import importlib.util
 import os
 import sys
-import warnings
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -61,49 +60,21 @@ def is_django_script(word: str) -> bool:
     return os.path.basename(word) == "manage.py" and os.path.isfile(word)
 
 
-def find(
-    named: Collection[ModuleType],
-    kinds: Collection[str] | None,
-    *,
-    takes_all: bool = False,
-    note: Callable[[str], object] = warnings.warn,
-) -> dict[str, TaskFunction[Any, Any]]:
-    """Return the tasks of these kinds. By default these are the tasks of the named modules, or all if they have none.
+def find(named: Collection[ModuleType], kinds: Collection[str] | None) -> dict[str, TaskFunction[Any, Any]]:
+    """Return the tasks of these kinds, by default all tasks of this process.
 
-    With ``takes_all``, the default is every marked function, even in modules that were only imported.
-    If two functions have the same task type, the one in a named module wins, and ``note`` gets a warning.
+    If two functions have the same task type, the one in a named module wins. The other one is for another worker.
     """
     gc.collect()  # This drops the tasks whose names were defined again.
-    # By task type: all `@tenure.task` functions of this process, and only the tasks of the named modules.
-    marked, in_named_modules = _grouped_by_kind(_marked_functions()), _grouped_by_kind(functions_of(*named))
-    wanted = kinds or (in_named_modules if in_named_modules and not takes_all else marked)
-
-    # Choose one function for each wanted type. In the merged mapping, the named modules override the others.
-    found = {}
-    for kind, functions in {**marked, **in_named_modules}.items():
-        try:
-            if kind in wanted:
-                # `by_kind` raises `ValueError` if different functions have this type. That is fatal only if the user
-                # has named the type or its module.
-                found.update(by_kind(functions))
-        except ValueError as error:
-            if kinds or kind in in_named_modules:
-                raise Unusable(error) from None
-            note(f"skips `{kind}`: {error}")
-
-    # Warn about each different function that was overridden. `_origin` says where a function is defined.
-    for kind, chosen in found.items():
-        for other in filter(chosen._differs_from, marked.get(kind, ())):
-            note(f"has two tasks of the type `{kind}`, and uses {chosen._origin}, not {other._origin}; rename one")
-
-    # Fail if a requested type is missing or nothing was found, and mention the tasks that the default leaves out.
-    if missing := sorted(set(kinds or ()) - set(found)):
+    groups = {**_grouped_by_kind(_marked_functions()), **_grouped_by_kind(functions_of(*named))}
+    if missing := sorted(set(kinds or ()) - groups.keys()):
         raise Unusable(f"these modules have no task `{missing[0]}`")
-    if not found:
+    if not groups:
         raise Unusable("no function of these modules is marked with @tenure.task")
-    if not kinds and (others := sorted(marked.keys() - wanted)):
-        note(f"skips the imported tasks {', '.join(others)}; to run them, name their modules or add --all-tasks")
-    return found
+    try:
+        return by_kind(function for kind in kinds or groups for function in groups[kind])
+    except ValueError as error:
+        raise Unusable(error) from None
 
 
 def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:

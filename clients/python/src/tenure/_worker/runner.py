@@ -228,15 +228,20 @@ class Runner:
                 self._async_max = min(self._async_max, bound // self._child_count)
 
     def _ready(self) -> Ready:
-        """Return the message that announces this child, with its task types and their default options."""
+        """Return the message that announces this child, with its task types and what their decorators declare."""
         settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
-        defaults = {str(kind): fields for kind, one in self._functions.items() if (fields := one._defaults())}
+        functions = [(str(kind), one) for kind, one in self._functions.items()]
+        declared = {
+            "defaults": {kind: fields for kind, one in functions if (fields := one._defaults())},
+            "modules": {kind: one._identity["module"] for kind, one in functions if one._identity},
+            "safeguards": {kind: fields for kind, one in functions if (fields := one._safeguards())},
+        }
         for kind, one in self._functions.items():
             if lacking := ", ".join(one._left_to_submitter()):
                 self._notes.append(f"if `{kind}` is submitted by its name, the submission must set {lacking}")
         # An option may be a member of an enum, which a message cannot carry.
-        defaults = json.loads(json.dumps(defaults))
-        return Ready(sorted(map(str, self._functions)), settings, defaults, self._notes, bool(ABORT_HOOKS))
+        declared = json.loads(json.dumps({name: by_kind for name, by_kind in declared.items() if by_kind}))
+        return Ready(sorted(map(str, self._functions)), settings, declared, self._notes, bool(ABORT_HOOKS))
 
     def _event_loop(self) -> asyncio.AbstractEventLoop:
         with self._starting_loop:

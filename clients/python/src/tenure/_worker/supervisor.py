@@ -193,7 +193,7 @@ class Supervisor:
             "can_move": True,
             **self._offer,
             **({"labels": self._labels} if self._labels else {}),
-            **({"defaults": ready.defaults} if ready.defaults else {}),
+            **ready.declared,
         }
 
 
@@ -206,7 +206,6 @@ def process_plan(
     max_tasks: int | None,
     max_memory: int | None,
     stop_wait: float,
-    takes_all: bool,
     checks_schedules: bool = False,
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
@@ -214,11 +213,8 @@ def process_plan(
     # With `processes` but without `slots`, a process has one slot, and further `async` functions may wait in it.
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
     wanted = None if kinds is None else list(kinds)
-    # `Setup` is the first message to each child. With `takes_all`, a child also runs the tasks of the modules that
-    # `modules` import. It measures its memory only if there is a limit.
-    setup = Setup(
-        list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all, children=processes or 1
-    )
+    # `Setup` is the first message to each child, which measures its memory only if there is a limit.
+    setup = Setup(list(modules), wanted, path, argv, max_memory is not None, async_max, children=processes or 1)
     limits = thread_limits(processes) if processes else {}
 
     def launch(listener: Listener, is_alone: bool, env: Mapping[str, str] | None) -> ChildProcess:

@@ -4,8 +4,8 @@ Tasks defined with ``django.tasks`` or its backport are then submitted to the cl
 runs them.
 """
 
+from .._calls.project import Project
 from .._http import Transport
-from .._submission.project import Project
 from ._defaults import DjangoProject
 from ._guard import guard_real_cluster
 from ._submit import client, submit_on_commit, task_of

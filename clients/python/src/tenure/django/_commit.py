@@ -8,11 +8,12 @@ task before the order is visible, or the transaction could roll back. So the tas
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections
+from django.db.transaction import TransactionManagementError
 
 from ..errors import Unavailable
 from ._settings import configured
@@ -21,15 +22,44 @@ from ._settings import configured
 def on_commit(submit: Callable[[], object], new: Mapping[str, Any], using: str = DEFAULT_DB_ALIAS) -> None:
     """Submit a described task at the commit. Unlike ``transaction.on_commit``, this opens no connection."""
     connection = connections[using]
-    # There are three cases. The usual one is an `atomic` block whose tasks go to a cluster. Django's own callback is
-    # used if tasks run without a cluster (`is_immediate`), and in a manual transaction. Without a transaction, there is
-    # nothing to wait for.
+    # Django's own callback is enough if tasks run without a cluster (`is_immediate`).
     if connection.in_atomic_block and not configured().is_immediate:
         Commit.of(connection).add(connection, submit, new)
-    elif connection.in_atomic_block or (connection.connection is not None and not connection.autocommit):
-        connection.on_commit(submit)  # Django refuses this in a manual transaction, whose commit it does not report.
+    elif connection.in_atomic_block:
+        connection.on_commit(submit)
+    elif _is_manual(connection):
+        raise TransactionManagementError(
+            f"`{new['kind']}` cannot wait for the commit, which Django does not report while autocommit is off; "
+            "submit it with tenure.default_client().submit(…) after you have committed"
+        )
     else:
         submit()
+
+
+def open_transactions() -> list[str]:
+    """Return the databases on which this thread is in a transaction, apart from the one around a ``TestCase``."""
+    return [
+        connection.alias
+        for connection in connections.all(initialized_only=True)
+        if any(not block._from_testcase for block in connection.atomic_blocks) or _is_manual(connection)
+    ]
+
+
+def on_all_commits(submit: Callable[[], object], new: Mapping[str, Any], databases: Collection[str]) -> None:
+    """Submit a described task when the transactions on all these databases have committed."""
+    uncommitted = set(databases)
+
+    def note_commit(database: str) -> None:
+        uncommitted.remove(database)
+        if not uncommitted:
+            submit()
+
+    for database in sorted(uncommitted):
+        on_commit(partial(note_commit, database), new, database)
+
+
+def _is_manual(connection: Any) -> bool:
+    return not connection.in_atomic_block and connection.connection is not None and not connection.autocommit
 
 
 class Commit:

@@ -1,14 +1,14 @@
 """The defaults that a Django project gives to the rest of the package, which does not depend on Django.
 
-They are the time zone of schedules, the project's task functions, and the runner for the *immediate mode*. In that
-mode, a submitted task runs in the calling process, without a cluster.
+They are the time zone of schedules, the project's task functions and their prefix, the wait for a commit, and the
+runner for the *immediate mode*. In that mode, a submitted task runs in the calling process, without a cluster.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
@@ -17,12 +17,15 @@ from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 from django.db import connections
 
+from .._calls.project import Project
 from .._immediate import LocalRunner
-from .._submission.project import Project
 from .._workflows.local.loop import Finish
 from .._workflows.local.task import LocalTask
+from ..submitted import Task
 from ..tasks import Call
+from ._commit import open_transactions
 from ._settings import configured
+from ._submit import DeferredTask
 from ._tasks import discover, make_declared_functions
 
 T = TypeVar("T")
@@ -42,15 +45,12 @@ class DjangoProject(Project):
             discover()
         make_declared_functions()
 
-    def notes(self, kinds: Iterable[str]) -> list[str]:
-        """Return the warnings for the start of a worker: one for each task type that lacks the project's prefix."""
-        prefix = configured().PREFIX if settings.configured else ""
-        return [
-            f"runs `{kind}` for every project in the cluster, because the type lacks TENURE['PREFIX']; "
-            f'write @tenure.task(name="{prefix}{kind}"), and keep the old name until its tasks have finished'
-            for kind in sorted(kinds)
-            if not kind.startswith(prefix)
-        ]
+    def prefix(self) -> str:
+        return configured().PREFIX if settings.configured else ""
+
+    def submit_at_commit(self, call: Call[Any], options: Mapping[str, Any]) -> Task[Any] | None:
+        databases = open_transactions() if settings.configured else []
+        return DeferredTask(call, options, databases) if databases else None
 
 
 class DjangoRunner(LocalRunner):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
-
 from .._http import Transport
 from ..errors import TenureError
 from ._settings import configured, is_testing
@@ -14,11 +12,8 @@ def guard_real_cluster(http: Transport) -> None:
     nodes, test_place = http.place.nodes, Transport.test_place
     if not is_testing() or (test_place and set(nodes) <= set(test_place.nodes)):
         return
-    immediate, addresses = configured().IMMEDIATE, ", ".join(nodes)
-    if immediate or (immediate is None and http.is_default):
-        raise TenureError(f"a test must not submit work to the cluster at {addresses}", code="usage", hint=HINT)
-    if immediate is None:  # The test may have started the cluster that it names.
-        warnings.warn(f"a test submits work to the cluster at {addresses}; {HINT}", RuntimeWarning, stacklevel=1)
+    if configured().IMMEDIATE is not False:
+        raise TenureError(f"a test must not submit work to the cluster at {', '.join(nodes)}", code="usage", hint=HINT)
 
 
 HINT = (

@@ -19,7 +19,7 @@ from .._http import Transport
 class Settings:
     """The keys of the setting, with their defaults."""
 
-    #: The prefix of the task types and idempotency keys of Django's tasks.
+    #: The prefix of all task types of the project, and of the idempotency keys of Django's tasks.
     PREFIX: str = ""
     #: Options of :func:`tenure.task`, by patterns for the import paths of Django's tasks.
     OPTIONS: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)

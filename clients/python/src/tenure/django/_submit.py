@@ -8,7 +8,7 @@ into the body of its request (``new``), and is sent after the commit.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
@@ -16,16 +16,18 @@ from django.db import DEFAULT_DB_ALIAS
 
 from .._base.clock import now
 from .._base.text import printable
-from .._calls.options import SubmitOptions
+from .._calls.guesses import refuse_guessed_option
+from .._calls.options import SubmitOptions, fields_of, given
 from .._defaults import default_client, is_mocked, local_runner
 from .._http import Transport
 from .._submission.describe import describe
+from .._submission.functions import function_of
 from .._submission.once_keys import submit_once
 from ..client import Client
 from ..errors import TenureError
 from ..submitted import Task
 from ..tasks import Call
-from ._commit import on_commit
+from ._commit import on_all_commits, on_commit
 from ._settings import configured
 
 if TYPE_CHECKING:
@@ -58,11 +60,58 @@ def submit_on_commit(call: Call[Any], /, *, using: str = DEFAULT_DB_ALIAS, **opt
     """
     if not isinstance(call, Call):
         raise TypeError(f"{call!r} is not a call; use submit_on_commit(function.with_args(ARGUMENTS), OPTIONS)")
+    refuse_guessed_option(options)
     for name in options.keys() - SubmitOptions.__annotations__.keys():
         raise TypeError(f"`{name}` is not an option; give the arguments of the function to `with_args`")
     new = describe(call, options=options)
     runner = local_runner()
     on_commit(partial(runner.run, call, new) if runner else sender(call, options, new), new, using)
+
+
+class DeferredTask(Task[Any]):
+    """The handle of a task that is submitted when the transactions on all these databases have committed."""
+
+    def __init__(self, call: Call[Any], options: Mapping[str, Any], databases: Sequence[str]) -> None:
+        #: The handle of the submitted task, to which this one forwards.
+        self._submitted: Task[Any] | None = None
+        # The tasks for which this one waits may themselves get their ids only at the commit.
+        after = {name: tasks for name, tasks in given(options).items() if name in ("after", "after_any")}
+        new, runner = describe(call, {**options, **dict.fromkeys(after)}), local_runner()
+        target, is_mock = (None if runner else client()), is_mocked()
+
+        def submit() -> None:
+            known = {
+                name: [_submitted(it) if type(it) is DeferredTask else it for it in tasks]
+                for name, tasks in after.items()
+            }
+            if runner:
+                self._submitted = runner.submit(call, {**options, **known}, new)
+            elif target and is_mock:
+                self._submitted = target.submit(call, **{**options, **known})
+            elif target:
+                new.update(fields_of(known))
+                self._submitted = Task(target._ends, submit_once(target._http, new), function=function_of(call.kind))
+
+        on_all_commits(submit, new, databases)
+
+    def __repr__(self) -> str:
+        return "Task(not submitted)" if self._submitted is None else repr(self._submitted)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return _submitted(self).__await__()
+
+    if not TYPE_CHECKING:
+
+        def __getattribute__(self, name):
+            is_own = name == "_submitted" or name.startswith("__")
+            return object.__getattribute__(self, name) if is_own else getattr(_submitted(self), name)
+
+
+def _submitted(deferred: DeferredTask) -> Task[Any]:
+    if deferred._submitted is None:
+        hint = "use it after the `atomic` block, or give it a `key` by which you find it later with `find_work`"
+        raise TenureError("the task is submitted only when its transaction has committed", code="usage", hint=hint)
+    return deferred._submitted
 
 
 def sender(call: Call[Any], options: Mapping[str, Any], new: dict[str, Any]) -> Callable[[], object]:
@@ -72,7 +121,7 @@ def sender(call: Call[Any], options: Mapping[str, Any], new: dict[str, Any]) -> 
 
 def send(http: Transport, new: dict[str, Any]) -> None:
     """Submit a described task, and log a warning if no worker can run it."""
-    task, _ = submit_once(http, new)
+    task = submit_once(http, new)
     checked = _checked(http, now() // CHECK_INTERVAL)
     requirements = (new["kind"], *new.get("needs", {}).items(), *new.get("resources", {}).items())
     if requirements not in checked:

@@ -13,6 +13,7 @@ from django.conf import global_settings, settings
 from django.core import checks
 
 from .._submission.foreign import ADAPTERS
+from ..tasks import MARKED
 from . import _connections  # noqa: F401 (Its hooks surround those that the project adds later.)
 from ._checks import check_settings
 from ._interfaces import INTERFACES
@@ -34,6 +35,10 @@ class TenureConfig(AppConfig):
         super().__init__(*args)
         # Reading the setting `TENURE` raises an error at startup if it has an unknown key.
         configured()
+        # The settings or another app may have imported tasks before this package could give them their prefix.
+        for function in list(MARKED.values()):
+            function._set_kind()
+            function._decorated = None
         # The backend must be set before Django loads the models, which import tasks. `ready` would be too late.
         if not _has_chosen_backends():
             settings.TASKS = {"default": {"BACKEND": "tenure.django.backend.TenureBackend", "QUEUES": []}}

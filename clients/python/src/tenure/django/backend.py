@@ -25,12 +25,13 @@ from functools import cached_property
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS
 
 from .._forms.fields import decoded, result_of
 from .._submission.describe import describe
 from ..errors import Fatal, NotFound, TenureError
 from ..tasks import Call
-from ._commit import on_commit
+from ._commit import on_all_commits, open_transactions
 from ._defaults import RUNNER
 from ._inputs import with_arguments
 from ._interfaces import INTERFACES, Interface, interface_of
@@ -74,7 +75,7 @@ class TenureBackend(_Base):
         declare(task)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """Submit a task when the transaction on the default database commits, or immediately if there is none."""
+        """Submit a task when the open transactions have committed, or immediately if there are none."""
         self.validate_task(task)
         # Raise an error if workers would run another function that has the same import path.
         refuse_replaced(task)
@@ -101,7 +102,7 @@ class TenureBackend(_Base):
         override = getattr(task, "enqueue_on_commit", None)
         waits_for_commit = self.enqueue_on_commit if override is None else override
         if waits_for_commit:
-            on_commit(submit, new)
+            on_all_commits(submit, new, {DEFAULT_DB_ALIAS, *open_transactions()})
         else:
             submit()
         return result

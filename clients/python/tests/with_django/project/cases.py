@@ -99,12 +99,11 @@ class WithoutCluster(TestCase):
             lambda client: tenure.Executor(client=client).submit(tasks.note, 1),
         ]
         with tenure.testing.cluster() as real, mock.patch("tenure._http.Transport.test_place", None):
-            for client, setting in ((tenure.Client(), {}), (real, {"IMMEDIATE": True})):
+            for client, setting in ((tenure.Client(), {}), (real, {}), (real, {"IMMEDIATE": True})):
                 for route in routes:
                     with override_settings(TENURE=setting):
                         self.assertRaisesRegex(tenure.TenureError, "a test must not", route, client)
             self.assertEqual([*real.tasks(), *real.jobs(), *real.schedules.list()], [])
-            self.assertWarnsRegex(RuntimeWarning, "a test submits work", real.submit, tasks.note, 1)
             with override_settings(TENURE={"IMMEDIATE": False}):
                 tenure.Client().submit(tasks.note, 1)
 

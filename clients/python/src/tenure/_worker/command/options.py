@@ -10,24 +10,17 @@ from ..._processes.cores import cores
 from ..supervisor import STOP_WAIT
 
 
-def add_options(parser: argparse.ArgumentParser, *, prefers_processes: bool = False) -> None:
-    """Add the options of a worker. With ``prefers_processes``, the help describes one process per core as default."""
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options of a worker."""
     add = parser.add_argument
     add("--kind", action="append", help="run only tasks of this type; can be repeated")
-    add("--all-tasks", action="store_true", help="also run the tasks of all imported modules")
-    processes, slots = ("auto, or 1 with --slots", "1") if prefers_processes else ("1", "4, or 1 with --processes")
     add(
         "--processes",
         type=_processes,
         metavar="N",
-        help=f"number of processes, or `auto` for one per core [default: {processes}]",
+        help="number of processes, or `auto` for one per core [default: auto, or 1 with --slots]",
     )
-    add(
-        "--slots",
-        type=_positive_number,
-        metavar="N",
-        help=f"concurrent tasks per process, in threads [default: {slots}]",
-    )
+    add("--slots", type=_positive_number, metavar="N", help="concurrent tasks per process, in threads [default: 1]")
     add("--reload", action="store_true", help="restart the processes when their Python files change; for development")
     add("--max-tasks", type=_positive_number, metavar="N", help="replace a process after this many tasks")
     add(

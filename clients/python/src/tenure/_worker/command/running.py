@@ -18,6 +18,7 @@ from typing import Any
 
 from ..._base.text import printable
 from ..._http import Transport
+from ..._processes.cores import cores
 from ..._processes.lifeline import reap_orphans
 from ...client import Client
 from ...errors import TenureError
@@ -34,7 +35,9 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
     The code is 2 for invalid options, 3 if the cluster is unreachable, and 1 for any other error of Tenure.
     """
     limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory", "stop_wait")}
-    plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], checks_schedules=True, **limits)
+    if limits["processes"] is None and limits["slots"] is None:
+        limits["processes"] = cores()
+    plan = process_plan(modules, options["kind"], checks_schedules=True, **limits)
 
     def log(lines: list[str]) -> None:
         # The lines during the start are the command's direct output. Later lines form a log, and get a timestamp.

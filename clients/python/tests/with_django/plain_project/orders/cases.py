@@ -45,12 +45,41 @@ class WithoutCluster(TestCase):
 
 
 class WithCommits(TransactionTestCase):
+    def test_delay_waits_for_the_commit(self):
+        with transaction.atomic():
+            task = count.delay()
+            self.assertRaisesRegex(tenure.TenureError, "only when its transaction has committed", lambda: task.id)
+            Order.objects.create()
+        self.assertEqual(task.result(), 1)
+
+    def test_a_manual_transaction_is_refused(self):
+        transaction.set_autocommit(False)
+        self.addCleanup(transaction.set_autocommit, True)
+        self.assertRaisesRegex(transaction.TransactionManagementError, "autocommit is off", count.delay)
+
+    def test_a_rollback_discards_the_task(self):
+        order = Order.objects.create()
+        with transaction.atomic():
+            task = ship.delay(order.pk)
+            transaction.set_rollback(True)
+        self.assertFalse(Order.objects.get().is_shipped)
+        self.assertRaises(tenure.TenureError, lambda: task.result())
+
     async def test_a_blocking_submission_works_in_an_event_loop(self):
         order = await Order.objects.acreate()
         self.assertEqual(ship.delay(order.pk).result(), order.pk)
 
 
 class WithCluster(TransactionTestCase):
+    def test_delay_reaches_the_cluster_at_the_commit(self):
+        with tenure.testing.cluster() as cluster:
+            with transaction.atomic():
+                task = count.delay()
+                later = count.with_args().submit(after=task)
+                self.assertEqual(list(cluster.tasks()), [])
+            self.assertCountEqual([one.id for one in cluster.tasks()], [task.id, later.id])
+            self.assertEqual(later.status()["after"], [task.id])
+
     def test_a_commit_uses_the_default_client(self):
         with tenure.testing.cluster() as first, tenure.testing.cluster() as second:
             tenure.set_default_client(first)

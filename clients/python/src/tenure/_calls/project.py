@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, ClassVar
 
 if TYPE_CHECKING:
     from .._immediate import LocalRunner
+    from ..submitted import Task
+    from ..tasks import Call
 
 
 class Project:
@@ -25,9 +27,13 @@ class Project:
     def load_tasks(self) -> None:
         """Create all task functions that a worker of the project has."""
 
-    def notes(self, kinds: Iterable[str]) -> list[str]:
-        """Return the warnings for the start of a worker that runs these task types."""
-        return []
+    def prefix(self) -> str:
+        """Return the prefix of the project's task types."""
+        return ""
+
+    def submit_at_commit(self, call: Call[Any], options: Mapping[str, Any]) -> Task[Any] | None:
+        """Defer a submission until the caller's transaction commits. Returns ``None`` outside a transaction."""
+        return None
 
 
 Project.current = Project()
