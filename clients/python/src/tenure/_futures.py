@@ -32,7 +32,7 @@ class Futures:
 
     def __init__(self, ends: Ends, options: Mapping[str, Any], on_end: Callable[[], None] | None = None) -> None:
         creator = process()
-        self._http, self._nodes = ends.http, ends.http.place.nodes
+        self._http = ends.http
         self._options = options
         self._is_closed = False
         # A thread does not survive a fork, so `PerProcess` creates another sender in a forked process.
@@ -46,7 +46,7 @@ class Futures:
         # Raises an error if this process must not give work to the cluster, for example during a test. It is checked
         # here because the request is sent later, perhaps after the end of that test.
         self._http.check_guards()
-        new = describe(call, self._nodes, self._options)
+        new = describe(call, self._options)
         if self._is_closed:
             raise RuntimeError(CLOSED)
         return self._sender.get().add(new, function_of(call.kind))

@@ -152,7 +152,7 @@ class Client:
         kind, args = pop_first("kind", args, named)
         options = pop_options(SubmitOptions, kind, args, named)
         call = call_of(kind, args, named)
-        new = describe(call, self.nodes, options)
+        new = describe(call, options)
         return Task(self._ends, submit_once(self._http, new), function=function_of(call.kind))
 
     @overload
@@ -222,7 +222,7 @@ class Client:
         check_options(options, TaskOptions)
         signal = describe_signal(value, id)
         call = call_of(kind, (), {})
-        new = describe(call, self.nodes, {**options, "key": key})
+        new = describe(call, {**options, "key": key})
         return Task(self._ends, signal_or_start(self._http, new, name, signal), function=function_of(call.kind))
 
     @overload
@@ -260,9 +260,9 @@ class Client:
         # In a Django project, the time zone defaults to `TIME_ZONE`, but only for the default client and for the tasks
         # of another framework, which `adapt` recognises.
         timing = with_project_zone(options) if DefaultClient.is_default(self) or adapt(call.kind) else options
-        new = describe_schedule(describe(call, self.nodes, options, "schedule"), timing)
+        new = describe_schedule(describe(call, options, "schedule"), timing)
         if hook is not None:
-            new["on_failure"] = describe_hook(hook, self.nodes)
+            new["on_failure"] = describe_hook(hook)
             new["task"].pop("on_failure", None)  # It replaces the hook of the decorator.
         return name, new
 

@@ -189,7 +189,7 @@ class Task(Generic[R_co]):
             body["value"] = dumps(value)
         if input is not _ABSENT:
             call = input if isinstance(input, Call) else Call(self._function or "", [input])
-            body["input"] = resolve(call, ())[0]["payload_text"]
+            body["input"] = resolve(call)[0]["payload_text"]
         if result is not _ABSENT:
             body["result"] = dumps(result)
         path = f"/v1/tasks/{escape(self.id)}/resume"

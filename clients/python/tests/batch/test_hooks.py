@@ -88,17 +88,17 @@ class Descriptions(unittest.TestCase):
         assert (failure["kind"], failure["input"]) == ("invert", ZERO)
 
     def test_a_hook_has_no_hook(self) -> None:
-        assert describe_hook(note, ()) == {"kind": "note-failure", "queue": True}
+        assert describe_hook(note) == {"kind": "note-failure", "queue": True}
         self.assertRaises(TypeError, tenure.Hook, note, on_failure=mail)
 
     def test_a_hook_has_options(self) -> None:
         for task in (mail, "mail", shell("true")):
-            new = describe_hook(tenure.Hook(task, needs={"mail": "yes"}, retries=1), ())
+            new = describe_hook(tenure.Hook(task, needs={"mail": "yes"}, retries=1))
             assert (new["needs"], new["retries"]) == ({"mail": "yes"}, 1)
         self.assertRaisesRegex(TypeError, "`key` is not an option", tenure.Hook, mail, key="a")
 
     def test_a_hook_takes_the_failure_or_has_its_own_arguments(self) -> None:
-        assert describe_hook(mail, ()) == {"kind": "mail", "retries": 7, "queue": True}
-        assert '"address": "a"' in describe_hook(tenure.Hook(mail_to.with_args("a", "b")), ())["payload_text"]
-        assert describe_hook(tenure.Hook(tenure.Call("mail")), ())["payload_text"], "an empty input gets the failure"
-        self.assertRaisesRegex(TypeError, "text", describe_hook, mail_to, ())
+        assert describe_hook(mail) == {"kind": "mail", "module": __name__, "retries": 7, "queue": True}
+        assert '"address": "a"' in describe_hook(tenure.Hook(mail_to.with_args("a", "b")))["payload_text"]
+        assert describe_hook(tenure.Hook(tenure.Call("mail")))["payload_text"], "an empty input gets the failure"
+        self.assertRaisesRegex(TypeError, "text", describe_hook, mail_to)

@@ -223,7 +223,7 @@ class Uploads(Cluster):
 
     def test_equal_sets_give_equal_inputs(self) -> None:
         calls = [tenure.Call("a", [[{frozenset(items)}]]) for items in ([0, 8], [8, 0])]
-        assert uploads.describe_member(calls[0], (), {}) == uploads.describe_member(calls[1], (), {})
+        assert uploads.describe_member(calls[0], {}) == uploads.describe_member(calls[1], {})
 
     def test_parts_have_all_tasks_and_keep_their_limits(self) -> None:
         for seed in range(100):

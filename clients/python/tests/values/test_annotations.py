@@ -270,7 +270,7 @@ class FromOtherLanguages(unittest.TestCase):
         class Report(BaseModel):
             text: str
 
-        describe_hook(tenure.task(name="report")(taking(Report)), ())
+        describe_hook(tenure.task(name="report")(taking(Report)))
         assert posted(taking(Report), dict.fromkeys(tenure.Failure.__required_keys__, "")) == Report(text="")
 
     def test_a_failure_is_never_taken_for_named_arguments(self):

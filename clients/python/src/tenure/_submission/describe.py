@@ -34,12 +34,11 @@ from .on_failure import Hook, NewHook
 
 def describe(
     call: Call[Any],
-    nodes: tuple[str, ...] = (),
     options: Mapping[str, Any] = MappingProxyType({}),
     way: Way = "task",
     shown: Call[Any] | None = None,
 ) -> dict[str, Any]:
-    """Call the submit hooks, and return the description of a new task for these nodes.
+    """Call the submit hooks, and return the description of a new task.
 
     ``options`` override the decorator's options, but the headers and resources of both are merged. A single task always
     gets an idempotency key, so that the request can be retried. The cluster distinguishes the tasks of schedules and
@@ -47,7 +46,7 @@ def describe(
 
     ``shown`` is the user's own call, if ``call`` wraps its arguments, as for a Django task. Submit hooks see that call.
     """
-    new, from_decorator = resolve(call, nodes, way)
+    new, from_decorator = resolve(call, way)
     explicit = given(options)
     if way in ("task", "job") and not explicit.get("key"):
         refuse_outside_step(new["kind"])
@@ -74,11 +73,11 @@ def sent_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields for these options, with the description of their failure hook."""
     fields = fields_of(options)
     if "on_failure" in fields:
-        fields["on_failure"] = describe_hook(fields["on_failure"], ())
+        fields["on_failure"] = describe_hook(fields["on_failure"])
     return fields
 
 
-def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
+def describe_hook(hook: Any) -> NewHook:
     """Return the description of a failure hook. Raises :class:`TypeError` if its function cannot take the failure."""
     if function := task_of(hook):
         hook = Hook(function)
@@ -88,7 +87,7 @@ def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
         raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
     # A hook without arguments of its own receives the failure. `Placeholder` stands for it while the call is checked.
     call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [Placeholder()], {})
-    new = NewHook(describe(call, nodes, hook._options, "on_failure"))
+    new = NewHook(describe(call, hook._options, "on_failure"))
     # Keep the call beside its description. A task object of another framework is replaced by the function in it.
     new.call = Call(adapted.function, call.args, call.kwargs) if (adapted := adapt(call.kind)) else call
     # This is true if the call was built above, with the placeholder as its argument.
@@ -99,9 +98,7 @@ def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
     return new
 
 
-def resolve(
-    call: Call[Any], nodes: tuple[str, ...], way: Way | None = None
-) -> tuple[dict[str, Any], Mapping[str, Any]]:
+def resolve(call: Call[Any], way: Way | None = None) -> tuple[dict[str, Any], Mapping[str, Any]]:
     """Return the fields with the kind and the arguments of a task, and the options of its decorator.
 
     ``way`` is ``None`` if the call is only to be identified, and not sent.

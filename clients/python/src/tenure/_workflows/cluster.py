@@ -227,7 +227,7 @@ def _describe_child(child: NewChild, options: Mapping[str, Any]) -> dict[str, An
     In a replay, ``former`` is the child of the replayed task that this child continues. The new child gets exactly the
     same input, because the cluster compares the bytes.
     """
-    new = describe_member(child.call, (), options)
+    new = describe_member(child.call, options)
     if child.former is None or (text := decoded(child.former, "input").decode()) == new["payload_text"]:
         return new
     # This header describes the bytes of the input, so it must come from the same child.

@@ -54,7 +54,7 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
 
 def _as_submitted(call: Call[Any]) -> tuple[str, bytes]:
     """Return the task type and the input of the child for a call."""
-    new, _ = resolve(call, ())
+    new, _ = resolve(call)
     return new["kind"], new["payload_text"].encode()
 
 

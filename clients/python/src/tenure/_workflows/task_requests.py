@@ -31,7 +31,7 @@ class TaskRequests:
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
         """Submit an independent task with this idempotency key, and return its id."""
         # `new` is the JSON of the submission.
-        new = describe(call, (), {**options, "key": key})
+        new = describe(call, {**options, "key": key})
         recorded = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")
         id: str = recorded["id"]
         # `fresh` is false if a task with this key existed already.

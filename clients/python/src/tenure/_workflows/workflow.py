@@ -495,7 +495,7 @@ class Workflow:
             self._prepare_result_or_restart("restarts")
 
             # Encode the arguments as a submission would. The worker sends them when it reports the ending.
-            new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
+            new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), "task")
             headers = dict(self._attempt.headers)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 

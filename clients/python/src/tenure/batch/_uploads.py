@@ -66,13 +66,13 @@ def _names_of(jobs: str | Iterable[str] | None) -> list[str]:
     return sorted(set(names))
 
 
-def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, Any]:
+def describe_settings(given: JobSettings) -> dict[str, Any]:
     """Return the change that sets the given settings, and clears those that are ``None``."""
     fields = {name: value for name, value in given.items() if name in ("max_running", "max_failures")}
     if "keep" in given:
         fields["keep_ms"] = None if given["keep"] is None else millis(given["keep"])
     if "on_failure" in given:
-        fields["on_failure"] = None if given["on_failure"] is None else describe_hook(given["on_failure"], nodes)
+        fields["on_failure"] = None if given["on_failure"] is None else describe_hook(given["on_failure"])
     return {
         "set": {name: value for name, value in fields.items() if value is not None},
         "clear": [name for name, value in fields.items() if value is None],
@@ -105,9 +105,9 @@ def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
         yield item if inputs is None else Call(kind, [item])
 
 
-def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[str, Any]) -> NewTask:
+def describe_member(call: Call[Any], options: Mapping[str, Any]) -> NewTask:
     """Return the description of a task of a job. The cluster compares its input byte by byte."""
-    new = describe(call, nodes, options, "job")
+    new = describe(call, options, "job")
     new.pop("keep_ms", None)  # Its record stays as long as the job.
     return new
 

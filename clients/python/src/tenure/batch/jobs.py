@@ -112,15 +112,14 @@ class Job:
         check_options(options, AddOptions)
 
         # Divide the options among the job and its tasks. `settings` has the two parts "set" and "clear".
-        nodes = self._http.place.nodes
-        settings, dependencies = uploads.describe_settings(options, nodes), uploads.describe_dependencies(options)
+        settings, dependencies = uploads.describe_settings(options), uploads.describe_dependencies(options)
         # The hook and the dependencies belong to the job. `given` keeps only the task options that are not `None`.
         task_options = given({**options, "on_failure": None, "after": None, "after_any": None})
         signature, closes = uploads.signature_of(task_options), options.get("close", False)
 
         # Convert each input into the JSON of its task. This happens lazily, during the upload.
         calls = map(self._note_function, uploads.calls_of(kind, inputs))
-        tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, task_options) for call in calls)
+        tasks: Iterator[NewTask] = (uploads.describe_member(call, task_options) for call in calls)
         # The hook of the job replaces a hook from the decorator of a task's function.
         if "on_failure" in settings["set"]:
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
@@ -167,7 +166,7 @@ class Job:
         """
         check_options(settings, JobSettings)
         try:
-            return self._post("settings", uploads.describe_settings(settings, self._http.place.nodes))
+            return self._post("settings", uploads.describe_settings(settings))
         except NotFound as error:
             raise NotFound(error.message, code=error.code, hint="give the settings of a new job to `add`") from None
 

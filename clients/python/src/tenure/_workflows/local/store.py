@@ -184,7 +184,7 @@ class LocalStore:
         """
         check_limit(len(new), CHILDREN_MAX, f"children of the step `{name}`")
         check_limit(self._level + 1, LEVELS_MAX, "levels of tasks")
-        children: list[Described] = [(call, describe_member(call, (), options)) for call, _ in new]
+        children: list[Described] = [(call, describe_member(call, options)) for call, _ in new]
         with self._lock:
             if undo is not None:
                 self._note_undo(name, undo)
@@ -200,7 +200,7 @@ class LocalStore:
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
         """Record a task that is independent of this one, once for each idempotency key. Returns a made-up id."""
         with self._lock:
-            self.spawned.setdefault(key, (call, describe(call, (), {**options, "key": key})))
+            self.spawned.setdefault(key, (call, describe(call, {**options, "key": key})))
             return f"t{[*self.spawned].index(key) + 1}"
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> None:
@@ -453,7 +453,7 @@ class EagerStore:
         if undo is not None:
             self.add_undo(name, undo)
         self._durations[name] = 0.0
-        ends = [self._run_child(call, describe_member(call, (), options)) for call, _ in new]
+        ends = [self._run_child(call, describe_member(call, options)) for call, _ in new]
         return self._end(name, "children", "done", children={"total": len(ends), "submitted": len(ends)}, ends=ends)
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
@@ -461,7 +461,7 @@ class EagerStore:
         return ends
 
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
-        self._run_child(call, describe(call, (), {**options, "key": key}))
+        self._run_child(call, describe(call, {**options, "key": key}))
         return f"t{next(self._ids)}"
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> None:
