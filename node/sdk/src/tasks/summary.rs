@@ -21,9 +21,16 @@ pub fn summarize(task: &TaskDetails) -> Option<String> {
     let text = if task.definition.spec.kind == EXEC {
         command_line(start)?
     } else {
-        truncated(&String::from_utf8_lossy(start), SUMMARY_MAX)
+        truncated(&String::from_utf8_lossy(arguments_in(start)), SUMMARY_MAX)
     };
     Some(text.replace(is_control, " "))
+}
+
+/// Returns the named arguments in the beginning of a call from Python, or else the whole input. All such calls begin
+/// with the same words, which would fill a narrow column.
+pub(super) fn arguments_in(input: &[u8]) -> &[u8] {
+    let arguments = input.strip_prefix(br#"{"$tenure": "call", "kwargs": "#);
+    arguments.map_or(input, |rest| rest.strip_suffix(b"}").unwrap_or(rest))
 }
 
 /// Returns the command in the beginning of a JSON array of words, followed by `...` if it is cut.
@@ -85,6 +92,17 @@ mod tests {
     use rand::seq::IndexedRandom as _;
 
     use super::*;
+
+    #[test]
+    fn a_call_from_python_shows_only_its_arguments() {
+        for (input, shown) in [
+            (r#"{"$tenure": "call", "kwargs": {"n": 7}}"#, r#"{"n": 7}"#),
+            (r#"{"$tenure": "call", "kwargs": {"n": 7"#, r#"{"n": 7"#),
+            (r#"{"n": 7}"#, r#"{"n": 7}"#),
+        ] {
+            assert_eq!(arguments_in(input.as_bytes()), shown.as_bytes(), "{input}");
+        }
+    }
 
     #[test]
     fn a_cut_word_keeps_its_whole_characters() {

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::handler::exec::ExecPayload;
 use crate::job_refusal::JobRefusal;
 use crate::tasks::submit::{PART, Submit};
-use crate::tasks::summary::SUMMARY_MAX;
+use crate::tasks::summary::{SUMMARY_MAX, arguments_in};
 
 impl Job {
     /// Sets the job's signature, of at most 256 bytes: a hash or a version of everything that must not change between
@@ -136,7 +136,7 @@ pub fn member_of(task: TaskDefinition) -> JobTask {
     let input = &task.spec.payload;
     let text = match ExecPayload::of_task(&task.spec.kind, input) {
         Some(exec) => Schedule::command_line(exec.command.iter().map(|word| &word.0)),
-        None => String::from_utf8_lossy(&input[..input.len().min(2 * SUMMARY_MAX)]).into_owned(),
+        None => String::from_utf8_lossy(arguments_in(&input[..input.len().min(2 * SUMMARY_MAX)])).into_owned(),
     };
     JobTask::new(task, truncated(&text, SUMMARY_MAX))
 }
