@@ -90,6 +90,18 @@ class Children(RealCluster):
         self.worker()
         assert task.result(60) != self.client.submit("pid").result(60) == self.client.submit("pid").result(60)
 
+    def test_a_task_that_has_crashed_at_another_worker_gets_its_own_process(self) -> None:
+        def post(path: str, **body: object):
+            return self.client._http.send("POST", path, body).json()
+
+        task = self.client.submit("pid", backoff=0.01)
+        other = f"/v1/workers/{post('/v1/workers', kinds=['pid'])['worker']}"
+        [given] = post(f"{other}/poll", wait_ms=60_000)["tasks"]
+        post(f"{other}/drain")
+        post(f"{other}/fail", attempt=given["attempt"], fence=given["fence"], message="gone", has_crashed=True)
+        self.worker()
+        assert task.result(60) != self.client.submit("pid").result(60) == self.client.submit("pid").result(60)
+
     def test_checkpoints_and_progress_pass_through_the_supervisor(self) -> None:
         self.worker("--processes", "1")
         task = self.client.submit("count", 9)

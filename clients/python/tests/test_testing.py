@@ -174,7 +174,7 @@ class WithoutCluster(unittest.TestCase):
 
             await asyncio.gather(run.sleep_async("free", 60), *map(branch, "abcdefghijklmnop"))
 
-        with mock.patch("tenure._workflows.watcher.BUSY_MAX", 0):
+        with mock.patch("tenure._workflows.operations.BUSY_MAX", 0):
             testing.run(few_at_once.with_args(2))
             self.assertRaisesRegex(tenure.Fatal, "cannot sleep", testing.run, few_at_once.with_args(0))
 

@@ -230,6 +230,8 @@ rules! {
         protects_signals_of_dead_tasks,
         /// The modules in an offer counted as ordinary labels.
         has_modules,
+        /// A task did not remember that its process had crashed.
+        records_crashes,
         /// A client with other time zone data could move a schedule back to the tick that it had just run.
         keeps_planned_ticks,
         /// An attempt could skip any stored step.

@@ -166,6 +166,9 @@ numbered! {
         /// True if its attempts have the idempotency key of the task in `resumes`, whose work it continues. The state
         /// sets it.
         61, V12 => pub inherits_key: bool,
+        /// True if the process of its function has ended during an attempt, so that a worker should not let it share a
+        /// process with other tasks. The state sets it.
+        62, V12 => pub has_crashed: bool,
     }
 }
 

@@ -261,14 +261,13 @@ class ScheduleSets(SharedCluster):
         assert "blocks the schedule" in self.assert_kept(run, PROGRAM.format("flow"))
         assert "blocks" not in self.assert_kept(run, PROGRAM.format("other"))
 
-    def test_only_refusals_of_the_input_count_as_no_work(self):
+    def test_only_pauses_without_steps_count_as_no_work(self):
         assigned, refusal = {"event": "assigned"}, {"step": "", "why": "the input does not fit `f`: …"}
         run = {"state": "pending", "attempts": 2, "history": [assigned] * 2, "pause": refusal}
         assert _has_never_begun(run)
         for change in (
             {"state": "assigned"},
             {"pause": None},
-            {"pause": {"step": "", "why": "the disk is full"}},
             {"step_count": 1},
             {"restarts": 1},
             {"history": [assigned, {"event": "failed"}, assigned]},

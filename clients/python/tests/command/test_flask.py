@@ -46,7 +46,7 @@ def teardowns():
 class Flask(RealCluster):
     def test_each_attempt_has_its_own_context_and_teardown(self) -> None:
         (self.folder / "shop.py").write_text(APP)
-        self.python("-m", "tenure", "worker", "shop")
+        self.python("-m", "tenure", "worker", "shop", "--slots=4")
         for kind, orders in (("in_thread", [0, 1, 2]), ("in_loop", [3, 4, 5])):
             assert list(self.client.map(kind, orders)) == [[order, "loaded"] for order in orders]
         failing = self.client.submit("fail")

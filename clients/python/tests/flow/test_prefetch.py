@@ -44,5 +44,5 @@ class Prefetch(RealCluster):
 
     def test_a_hand_back_makes_no_suspect(self) -> None:
         suspects, lost = Suspects(shares_processes=True), {"number": 2, "end": "not-held"}
-        assert mock.Mock(previous=lost) in suspects
-        assert mock.Mock(previous={**lost, "skipped": 1}) not in suspects
+        assert mock.Mock(previous=lost, has_crashed=False) in suspects
+        assert mock.Mock(previous={**lost, "skipped": 1}, has_crashed=False) not in suspects

@@ -64,6 +64,8 @@ pub struct TaskCx {
     /// True if the task is the undo task of a step, or replays such a task.
     undoes_step: bool,
     was_paused: bool,
+    /// True if the process of an earlier attempt has crashed.
+    has_crashed: bool,
     undone_step: Option<Box<UndoneStep>>,
     /// The end of the time limit of the attempt.
     time_limit: Option<Instant>,
@@ -206,6 +208,7 @@ impl TaskCx {
             is_child: run.options.is_child,
             undoes_step: run.options.undoes_step,
             was_paused: run.options.was_paused,
+            has_crashed: run.options.has_crashed,
             undone_step: run.options.undone_step.clone(),
             // A timeout of zero means that there is no limit.
             time_limit: Some(grant.timeout).filter(|it| !it.is_zero()).and_then(|it| Instant::now().checked_add(it)),
@@ -532,6 +535,9 @@ pub trait TaskCxInternals {
     /// Returns true if the cluster has recorded a pause of the task.
     fn was_paused(&self) -> bool;
 
+    /// Returns true if the process of an earlier attempt has crashed.
+    fn has_crashed(&self) -> bool;
+
     /// Returns the step that this task undoes, if the cluster knows it.
     fn undone_step(&self) -> Option<&UndoneStep>;
 
@@ -615,6 +621,10 @@ impl TaskCxInternals for TaskCx {
 
     fn was_paused(&self) -> bool {
         self.was_paused
+    }
+
+    fn has_crashed(&self) -> bool {
+        self.has_crashed
     }
 
     fn undone_step(&self) -> Option<&UndoneStep> {

@@ -237,6 +237,7 @@ async fn fail(
         retry,
         retry_after_ms,
         not_started,
+        has_crashed,
         pause_if_final,
         output,
         output_encoding,
@@ -251,6 +252,7 @@ async fn fail(
         (_, Some(delay_ms)) => TaskError::retry_after(Duration::from_millis(delay_ms), message),
         (_, None) => TaskError::retry(message),
     };
+    let error = if has_crashed { error.because(protocol::state::FailureCause::Exited) } else { error };
     let may_pause = pause_if_final.is_some();
     let error = if let Some(why) = pause_if_final { error.pausing_if_final(why) } else { error };
     let is_new = state.held(&id, attempt, fence).is_some()
@@ -518,6 +520,7 @@ fn polled(attempt: RelayedAttempt) -> PolledTask {
         tracestate: cx.span().and_then(|span| span.state.clone()),
         previous: previous.as_ref().map(Into::into),
         was_paused,
+        has_crashed: cx.has_crashed(),
         checkpoint,
         checkpoint_encoding,
     }

@@ -55,5 +55,5 @@ owners! {
     Task: replay_of, from_step, kept_steps, schedule, defaults, depth;
     State: job, has_steps, resumes, is_child, child_key, undoes_step, replayed_schedule, key_round, origin, is_lingering,
         granted_gpus, restarts, is_patient, is_begun_run, input_start, undone_step, declines, was_paused,
-        inherits_key;
+        inherits_key, has_crashed;
 }

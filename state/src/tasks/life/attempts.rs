@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::losses::{AttemptLoss, is_poisonous};
+use crate::access::EXEC;
 use crate::bounds::{MAX_PAST, NO_ROOM_FOR_RESULT};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::features::effects::{Metadata, check_result};
@@ -40,8 +41,8 @@ use crate::tasks::{InDoubtMark, Tasks};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::wire::MAX_VALUE;
 use crate::{
-    Answer, Assigned, ClusterChange, Delivery, GpuSet, HistoryEvent, KindDefaults, Options, Outcome, Refused,
-    ReleaseCause, Step, StepPause, Suspension, TaskState, WorkerOffer,
+    Answer, Assigned, ClusterChange, Delivery, FailureCause, GpuSet, HistoryEvent, KindDefaults, Options, Outcome,
+    Refused, ReleaseCause, Step, StepPause, Suspension, TaskState, WorkerOffer,
 };
 
 /// The party that ends an attempt.
@@ -341,6 +342,11 @@ impl Tasks {
         // Record the failure. `kept_line` and `kept_text` shorten a message to the size that is stored.
         record.note(step.time, grant.number, HistoryEvent::Failed(kept_line(&message)));
         if let (Outcome::Faulted { cause, .. }, false) = (outcome, is_overdue) {
+            // A command always ends with its process. For any other task, that is a crash.
+            if *cause == FailureCause::Exited && record.spec().kind != EXEC && self.rules.records_crashes() {
+                let options = Options { has_crashed: true, ..record.options.unpack() };
+                self.records.set_options(id, options.into());
+            }
             self.reports.note_failure(id, *cause);
         }
         self.fail(id, grant, retry, TaskState::Failed { message, output, at: step.time }, Ender::Worker, step);

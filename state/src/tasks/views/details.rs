@@ -255,6 +255,7 @@ fn clear_recorded_facts(options: &mut Options) {
     options.restarts = 0;
     options.is_begun_run = false;
     options.was_paused = false;
+    options.has_crashed = false;
     options.is_lingering = false;
     options.granted_gpus.clear();
     options.declines.clear();

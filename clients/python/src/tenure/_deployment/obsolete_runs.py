@@ -13,9 +13,9 @@ repeated.
 Invariants:
 
 * No other run is cancelled, even if the schedule has been removed or has other arguments.
-* An obsolete run is cancelled only if its record shows that its function has never been called. A cancellation undoes
-  steps, and neither a pause nor the list of workers proves that no old worker will continue the run. So the operator
-  decides about any other obsolete run, and gets a warning with the command that cancels it.
+* An obsolete run is cancelled only if it has had no attempt, or has done nothing but pause without a step. A
+  cancellation undoes steps, and the list of workers does not prove that no old worker will continue the run. So the
+  operator decides about any other obsolete run, and gets a warning with the command that cancels it.
 """
 
 from __future__ import annotations
@@ -151,12 +151,8 @@ def _functions_of(kind: str) -> list[TaskFunction[Any, Any]]:
 
 
 def _has_never_begun(run: View) -> bool:
-    """Return true if a run is waiting, and no worker has done more than refuse its input."""
-    if run["state"] != "pending":
-        return False
-    # The cause of a pause is only a message. If a worker words it differently, the run is not cancelled, which is safe.
-    is_refused = run.get("pause") and run["pause"]["why"].startswith("the input does not fit")
-    return not run["attempts"] or bool(is_refused and _has_no_trace_of_work(run))
+    """Return true if a run is waiting, and each of its attempts has paused it without storing a step."""
+    return run["state"] == "pending" and (not run["attempts"] or bool(run.get("pause") and _has_no_trace_of_work(run)))
 
 
 def _has_no_trace_of_work(run: View) -> bool:

@@ -91,6 +91,8 @@ class Start(NamedTuple):
     undoes: dict[str, str] | None = None
     #: True if the task was ever paused, so that a client may have replaced its input.
     was_paused: bool = False
+    #: True if an earlier attempt has ended its process, possibly at another worker.
+    has_crashed: bool = False
 
 
 class Lease(NamedTuple):
@@ -259,6 +261,8 @@ class Failed(NamedTuple):
     trace: str = ""
     #: Time in milliseconds before the next attempt, in place of the backoff.
     delay_ms: int | None = None
+    #: True if the function has ended its process.
+    has_crashed: bool = False
 
 
 class Suspension(NamedTuple):

@@ -312,6 +312,7 @@ class Registration:
             step_key=given.get("step_key"),
             restarts=given.get("restarts", 0),
             was_paused=given.get("was_paused", False),
+            has_crashed=given.get("has_crashed", False),
         )
         run = self._held[start.fence] = Run(start, self._reports)
         self._last_fence = max(self._last_fence, start.fence)

@@ -361,7 +361,8 @@ def _result(run: Run, done: Done) -> dict[str, Any]:
 def _failure(run: Run, failed: Failed) -> dict[str, Any]:
     why = {"message": failed.message, "retry": failed.retry, "output": failed.trace}
     delay = {} if failed.delay_ms is None else {"retry_after_ms": failed.delay_ms}
-    return {"attempt": run.start.attempt, "fence": failed.fence, **why, **delay}
+    crash = {"has_crashed": True} if failed.has_crashed else {}
+    return {"attempt": run.start.attempt, "fence": failed.fence, **why, **crash, **delay}
 
 
 #: Maximum number of concurrent single requests.

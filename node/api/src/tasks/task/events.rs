@@ -85,7 +85,7 @@ words! {
 words! {
     /// The cause of a task's failure.
     FailureCause {
-        /// The command has ended by itself, with an exit code or a signal.
+        /// The command, or the process of a function, has ended by itself, with an exit code or a signal.
         Exited = "exited",
         /// The last attempt has exceeded its time limit.
         TimedOut = "timed-out",

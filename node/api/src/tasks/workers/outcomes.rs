@@ -109,6 +109,9 @@ pub struct FailAttempt {
     /// another worker without using a retry, also if it is at most once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_started: bool,
+    /// True if the attempt has ended the process in which it ran. Later attempts of the task are told so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_crashed: bool,
     /// If the failure would end the task, because `retry` is false or no retry is left, the task pauses for this reason
     /// instead. A worker sets it if the attempt has not reached a required step.
     #[serde(skip_serializing_if = "Option::is_none")]

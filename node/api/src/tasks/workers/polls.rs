@@ -131,6 +131,9 @@ pub struct PolledTask {
     /// True if the task has paused before, so that an operator may have replaced its input. Absent in a first attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub was_paused: Option<bool>,
+    /// True if an earlier attempt has failed with `has_crashed`, so the task should get a process of its own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_crashed: bool,
     /// The span of the attempt (W3C Trace Context), if the task has a trace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traceparent: Option<String>,

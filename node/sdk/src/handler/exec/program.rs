@@ -154,6 +154,7 @@ impl Program {
                 retry,
                 retry_after_ms: None,
                 not_started,
+                has_crashed: false,
                 pause_if_final,
                 output,
                 output_encoding,

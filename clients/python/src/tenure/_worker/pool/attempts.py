@@ -71,7 +71,7 @@ from .processes import LAUNCH_PAUSE, SLOW_START, SPARE_TIME, Plan, Processes, St
 from .rounds import Rounds
 from .runs import Run
 from .stops import Stops
-from .suspects import CRASH, Suspects
+from .suspects import Suspects
 
 
 class Pool:
@@ -376,7 +376,7 @@ class Pool:
                 why = f"the worker cannot start a process with its resources: {cause}"
                 run.end(Failed(run.start.fence, why, trace=state.broken or ""))
             elif not state.is_killed and len(runs) == 1 and state.is_ready:
-                run.end(Failed(run.start.fence, f"{CRASH}{end}"))
+                run.end(Failed(run.start.fence, f"its process {end}", has_crashed=True))
             else:
                 orphans.append(run)
         why = (

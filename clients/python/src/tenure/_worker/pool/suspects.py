@@ -24,12 +24,8 @@ class Suspects:
             return False
         # It may have crashed another worker. A single attempt is also handed back when a worker is lost.
         is_repeated = start.previous.get("end") == "not-held" and begun_attempts(start.previous) > 1
-        has_crashed = str(start.previous.get("message")).startswith(CRASH)
-        return self._tasks.get(start.task, self._shares_processes and (is_repeated or has_crashed))
+        return self._tasks.get(start.task, self._shares_processes and (is_repeated or start.has_crashed))
 
-
-#: The beginning of the message with which a worker fails an attempt whose process has ended.
-CRASH = "its process "
 
 #: Number of suspects that are remembered.
 SUSPECTS_MAX = 8192
