@@ -152,6 +152,10 @@ impl Script {
             "evidence" => world.step(words.node(1), Input::Evidence { node: node(3), incarnation: Incarnation(1) }),
             "suspect" => world.step(words.node(1), Input::Suspected { node: node(3) }),
             "unreachable" => world.step(words.node(1), Input::Unreachable { node: node(3) }),
+            "witness" => {
+                let entry = text::place(words.value("entry").expect("witness needs entry="));
+                world.step(words.node(1), Input::Witnessed { by: node(3), entry });
+            }
             "surrender" => world.surrender = (words.span(1), words.span(1)),
             "retire" => world.retire(words.node(1)),
             "save" => world.save(words.node(1), words.number("trailing").expect("save needs trailing=")),

@@ -67,7 +67,7 @@ pub fn node(word: &str) -> NodeId {
 }
 
 /// Parses a log position like `5@3`, that is index 5 in epoch 3.
-fn place(word: &str) -> LogId {
+pub fn place(word: &str) -> LogId {
     let (index, epoch) = word.split_once('@').expect("a place is written index@epoch");
     LogId { epoch: Epoch(epoch.parse().expect("an epoch")), index: Index(index.parse().expect("an index")) }
 }
@@ -92,7 +92,7 @@ pub fn message(words: &Words, sender: Nanos, receiver: Nanos) -> Message {
                     index: Index(prev.index.0 + 1 + after as u64),
                 },
                 time: ClusterTime(words.number("time").unwrap_or(1000)),
-                payload: Payload::Noop,
+                payload: words.number("nonce").map_or(Payload::Noop, Payload::Opening),
             };
             let entries = epochs.enumerate().map(entry).collect();
             let commit = Index(words.number("commit").unwrap_or(0));
