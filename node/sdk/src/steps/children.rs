@@ -9,7 +9,6 @@
 //! some or all children. So awaiting a builder opens the step (an `ActiveStep`), submits only the missing children
 //! (`submit`), and then waits for all of them.
 
-pub(crate) mod commands;
 mod fingerprint;
 mod inputs;
 mod outcomes;

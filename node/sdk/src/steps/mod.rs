@@ -26,7 +26,7 @@
 
 mod active_step;
 mod blame;
-pub(crate) mod children;
+mod children;
 mod code;
 mod driver;
 mod endings;

@@ -4,6 +4,8 @@
 //! command, and the result only names that node, the size and the hash. `open` finds out which case applies. For a
 //! file, `OutputReader::next` fetches one chunk after another, and checks the hash at the end.
 
+pub(crate) mod commands;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use protocol::text::hex;
 use protocol::{Attempt, TaskId};
 use sha2::{Digest as _, Sha256};
 
+use self::commands::Commands;
 use super::attached;
 use super::submit::outcome;
 use crate::client::{Client, ClientInternals as _};
@@ -19,7 +22,6 @@ use crate::error::Error;
 use crate::handler::exec::{self, Cut, Report};
 use crate::handler::outputs::{OutputFile, OutputFiles, OutputStream, StoredAnswer, StoredQuestion};
 use crate::migration::cuts;
-use crate::steps::children::commands::Commands;
 
 /// A reader for the stdout or stderr of a finished command. It keeps at most 1 MiB in memory.
 ///

@@ -13,7 +13,6 @@ use std::fmt;
 use protocol::TaskId;
 use protocol::state::{StepRecord, TaskView};
 
-use super::commands::Commands;
 use super::inputs::ChildInputs;
 use super::places;
 use super::stored::{self, StoredChildren};
@@ -22,6 +21,7 @@ use crate::handler::conversions::wrappable;
 use crate::handler::task_error::TaskError;
 use crate::steps::active_step::{ActiveStep, quoted};
 use crate::steps::order;
+use crate::tasks::output_reader::commands::Commands;
 use crate::tasks::submit::{Decode, outcome};
 
 /// The outcome of a child task that finished without a result.
