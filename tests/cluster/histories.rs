@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use api::client::{Cluster, Request};
-use api::types::ProblemCode;
+use api::types::{Member, Members, ProblemCode};
 
 use super::copies::copy;
 use crate::support::{Running, TIMEOUT, TestCluster, command, put, skipped};
@@ -75,6 +75,29 @@ fn a_worker_reports_voters_that_have_gone_back_in_time() {
     let codes = [ProblemCode::GoneBack, ProblemCode::OtherHistory];
     cluster.until("it is reported", || codes.iter().any(|code| is_critical(&cluster, code)));
     assert!((0..4).all(|index| cluster.processes.is_alive(index)));
+}
+
+#[test]
+fn a_restored_sole_voter_serves_nothing_while_a_member_has_seen_more() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let worker = cluster.processes.add_worker(1).expect("it starts");
+    cluster.ready();
+    // The voter awaits the nodes whose sessions its disk knows as committed, which takes a later write.
+    let has_session = |member: &Member| member.label == "n2" && member.slots.is_some();
+    cluster.until("it has a session", || {
+        cluster
+            .wait(cluster.processes.get::<Members>(0, "/v1/members"))
+            .is_some_and(|it| it.members.iter().any(has_session))
+    });
+    (0..2).for_each(|_| cluster.put("colour", "old").expect("one of one is a quorum"));
+    snapshot(&mut cluster, &[0]);
+    let (_, epoch) = cluster.master_after(0);
+    cluster.processes.restart(0).expect("it starts again");
+    cluster.master_after(epoch);
+    cluster.until("the worker has heard of it", || cluster.status(worker).is_some_and(|status| status.epoch > epoch));
+    restore(&mut cluster, &[0]);
+    cluster.until("it is reported", || is_critical(&cluster, &ProblemCode::GoneBack));
+    assert!(!cluster.is_ready(0));
 }
 
 #[test]
