@@ -11,7 +11,7 @@
 //! * No message of a peer stops this node.
 
 use crate::effects::Role;
-use crate::types::{LogId, NodeId};
+use crate::types::{LogId, Nanos, NodeId};
 
 use super::quorum::{self, VoteTally};
 use super::{Append, Consensus, Effect};
@@ -36,6 +36,15 @@ impl Consensus {
         if self.lacks_witnessed() && matches!(self.role, Role::Leader | Role::Candidate) {
             self.follow(self.hard.epoch, None, effects);
         }
+    }
+
+    /// Sets the time at which this node elects itself, if it is the only voter. Returns false if it is not.
+    pub(crate) fn schedule_sole_election(&mut self, at: Nanos) -> bool {
+        let is_alone = self.is_alone();
+        if is_alone {
+            self.deadline = at;
+        }
+        is_alone
     }
 
     /// Returns true if a log that ends with `last` can contain the witnessed entry.

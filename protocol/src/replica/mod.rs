@@ -345,10 +345,13 @@ impl Replica {
 
         let (change_history, monitor) = (ChangeHistory::from(state.revision()), Monitor::new(state.revision()));
         let event_history = EventHistory::new(durable.snapshot.as_ref().map(|snapshot| snapshot.meta.last.index));
+        let is_new_cluster = durable.is_new_successor();
+        let mut consensus = Consensus::new(settings, durable, now);
+        let histories = Histories::new(config.seed, config.profile, &mut consensus, is_new_cluster, now);
         Self {
             node: config.node,
             profile: config.profile,
-            consensus: Consensus::new(settings, durable, now),
+            consensus,
             founding,
             state,
             batch: CommandBatch::default(),
@@ -398,7 +401,7 @@ impl Replica {
             raising: Raising::default(),
             upgrade_voters: BTreeSet::new(),
             older_peers: BTreeMap::new(),
-            histories: Histories::new(config.seed),
+            histories,
             clocks: Clocks::default(),
             wall_clock: WallClock::default(),
             unreadable,
@@ -529,6 +532,7 @@ impl Replica {
         // delays to the size of the cluster, and install a snapshot that has been received.
         self.note_crowd(effects);
         self.install(now, effects);
+        self.await_workers(now, effects);
 
         // Collect the commands that the replica adds itself, and propose the batch if it is ready.
         self.rise_to_floor(effects);

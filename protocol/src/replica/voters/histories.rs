@@ -2,7 +2,8 @@
 //!
 //! A node knows committed entries from its own log, and from others: each peer sends its [`History`] when a link opens,
 //! and the master names its last committed entry to the nodes without the log. So a worker that keeps running notices
-//! when all voters go back in time.
+//! when all voters go back in time. Several voters need an election timeout before they elect a leader, in which their
+//! workers connect. A sole voter needs none, so it waits for its workers explicitly.
 //!
 //! # Invariants
 //!
@@ -10,10 +11,11 @@
 //!   `docs/internals/rules.md`).
 //! * A worker that has joined with a token is compared, but not believed, so it cannot prevent an election.
 
-use crate::consensus;
-use crate::effects::Effects;
+use crate::consensus::{self, Consensus};
+use crate::effects::{Effects, Role};
 use crate::history::{History, Span};
 use crate::mutants::{Bug, is_on};
+use crate::profile::Profile;
 use crate::replica::Replica;
 use crate::types::{ClusterId, Index, Nanos, NodeId};
 use crate::version::Version;
@@ -25,14 +27,17 @@ pub(in crate::replica) struct Histories {
     heard: History,
     /// The peers with another history that the caller has not taken yet.
     others: Vec<NodeId>,
+    /// True while this node is the only voter, and postpones its election until its workers are linked.
+    awaits_workers: bool,
     /// The random number with which this process begins its epochs.
     pub(in crate::replica) nonce: u64,
 }
 
 impl Histories {
-    /// Creates the facts of a new process. `seed` differs in every process.
-    pub(in crate::replica) fn new(seed: u64) -> Self {
-        Self { heard: History::default(), others: Vec::new(), nonce: crate::split_mix::mix(seed) }
+    /// Creates the facts of a new process. A sole voter postpones its election, unless its cluster is new.
+    pub(in crate::replica) fn new(seed: u64, profile: Profile, core: &mut Consensus, is_new: bool, now: Nanos) -> Self {
+        let awaits_workers = !is_new && core.schedule_sole_election(now + profile.election_timeout * 2);
+        Self { heard: History::default(), others: Vec::new(), awaits_workers, nonce: crate::split_mix::mix(seed) }
     }
 }
 
@@ -70,6 +75,25 @@ impl Replica {
     /// Returns the linked peers that have turned out to have another history. The caller must close their links.
     pub fn take_other_histories(&mut self) -> Vec<NodeId> {
         std::mem::take(&mut self.histories.others)
+    }
+
+    /// Lets a sole voter elect itself as soon as every other node with a session is linked. One of them may have seen
+    /// more than this node's disk holds (F46).
+    pub(in crate::replica) fn await_workers(&mut self, now: Nanos, effects: &mut Effects) {
+        // The sessions are known only when the log is applied.
+        if !self.histories.awaits_workers || self.consensus.applied() < self.consensus.commit() {
+            return;
+        }
+        let (_, sessions) = self.state.speakers(Version::V12);
+        let present = self.known_nodes.links().chain([&self.node]);
+        let are_all_present = present.filter(|node| self.state.session_run(**node).is_some()).count() >= sessions;
+        if self.consensus.role() != Role::Follower || self.consensus.leader().is_some() {
+            self.histories.awaits_workers = false;
+        } else if are_all_present || self.state.version() < Version::V12 {
+            self.histories.awaits_workers = false;
+            self.consensus.schedule_sole_election(now);
+            self.step_consensus(now, consensus::Input::Tick, effects);
+        }
     }
 
     /// Handles the history that a peer has sent when its link opened.
