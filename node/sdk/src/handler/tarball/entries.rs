@@ -63,7 +63,13 @@ pub(super) fn for_each<R: Read>(
                 (checked_name(&path)?, entry.header().mode()? & MODE_BITS, EntryNote::parse(entry.header()));
             allowance.set(bytes.saturating_add(HEADERS_MAX));
             visited_entries += 1;
+            // The crate `tar` does not expand a sparse file of the pax format, so its name and content would be wrong.
+            let is_sparse = kind == EntryType::Regular
+                && entry
+                    .pax_extensions()?
+                    .is_some_and(|records| records.flatten().any(|it| it.key_bytes().starts_with(b"GNU.sparse.")));
             let visited = match kind {
+                _ if is_sparse => Err(invalid("it is a sparse file; pack the files without `tar --sparse`")),
                 _ if visited_entries > ENTRIES_MAX => Err(invalid("the archive has too many files")),
                 EntryType::Directory => visit(TarEntry::Directory { name, mode, note }),
                 EntryType::Regular if name.as_os_str().is_empty() => Err(invalid("a file needs a name")),

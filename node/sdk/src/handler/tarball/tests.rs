@@ -161,6 +161,19 @@ fn a_link_is_replaced_and_no_file_gets_setuid() {
 }
 
 #[test]
+fn a_sparse_file_of_the_pax_format_is_refused() {
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_pax_extensions([("GNU.sparse.major", &b"1"[..])]).unwrap();
+    let mut header = Header::new_ustar();
+    header.set_entry_type(EntryType::Regular);
+    header.set_mode(0o644);
+    header.set_size(0);
+    archive.append_data(&mut header, "f", io::empty()).unwrap();
+    let error = unpack(&[&archive.into_inner().unwrap()], tempdir().unwrap().path()).unwrap_err();
+    assert!(error.to_string().contains("sparse file"), "{error}");
+}
+
+#[test]
 fn an_endless_name_is_refused() {
     let mut header = Header::new_gnu();
     header.set_entry_type(EntryType::GNULongName);
