@@ -11,6 +11,7 @@
 //! * No message of a peer stops this node.
 
 use crate::effects::Role;
+use crate::state::MAX_VOTERS;
 use crate::types::{LogId, Nanos, NodeId};
 
 use super::quorum::{self, VoteTally};
@@ -21,7 +22,8 @@ use super::{Append, Consensus, Effect};
 pub(super) struct Witnessed {
     /// The entry. Zero if no peer has named one.
     pub(super) entry: LogId,
-    by: NodeId,
+    /// The first peers that have named it. A restored voter among them only passes on what it has heard.
+    by: Vec<NodeId>,
     /// The voters that have since asked for a pre-vote with a log that cannot contain the entry. Cleared by a leader.
     pub(super) behind: Vec<NodeId>,
 }
@@ -29,10 +31,14 @@ pub(super) struct Witnessed {
 impl Consensus {
     /// Notes that a peer knows `entry` to be committed. A leader or candidate that lacks the entry gives up.
     pub(super) fn on_witnessed(&mut self, by: NodeId, entry: LogId, effects: &mut Vec<Effect>) {
-        if entry.index <= self.witnessed.entry.index {
+        let known = &mut self.witnessed;
+        if entry == known.entry && !known.by.contains(&by) && known.by.len() <= MAX_VOTERS {
+            known.by.push(by);
+        }
+        if entry.index <= known.entry.index {
             return;
         }
-        self.witnessed = Witnessed { entry, by, behind: Vec::new() };
+        self.witnessed = Witnessed { entry, by: vec![by], behind: Vec::new() };
         if self.lacks_witnessed() && matches!(self.role, Role::Leader | Role::Candidate) {
             self.follow(self.hard.epoch, None, effects);
         }
@@ -90,7 +96,9 @@ impl Consensus {
     pub(crate) fn gone_back(&self) -> Option<NodeId> {
         let conf = self.conf().filter(|_| self.lacks_witnessed())?;
         let is_behind = |voter: NodeId| Some(voter == self.node || self.witnessed.behind.contains(&voter));
-        (quorum::tally(conf, is_behind) == VoteTally::Won).then_some(self.witnessed.by)
+        let Witnessed { by, behind, .. } = &self.witnessed;
+        let witness = by.iter().find(|peer| !behind.contains(peer)).or(by.first());
+        witness.copied().filter(|_| quorum::tally(conf, is_behind) == VoteTally::Won)
     }
 
     /// Refuses a peer whose message shows that it has another history, and stops following it (F45).

@@ -114,7 +114,9 @@ impl Stage {
             let Some(status) = host.replica().map(|replica| replica.status(host.local(self.world.time))) else {
                 continue;
             };
-            lines.extend(status.gone_back.map(|_| format!("{name} reports that the voters have gone back in time")));
+            lines.extend(status.gone_back.map(|witness| {
+                format!("{name} reports that the voters lack what {} has seen", self.name(place(witness)))
+            }));
             lines.extend(status.wrong_clocks.iter().map(|clock| {
                 let minutes = (clock.ahead_ms + 30_000).div_euclid(60_000);
                 format!("{name} reports that {} is {minutes} minutes ahead", self.name(place(clock.node)))
