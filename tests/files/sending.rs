@@ -397,6 +397,24 @@ fn a_fetch_names_the_inputs_that_have_changed_and_touches_none() {
 }
 
 #[test]
+fn neither_an_old_result_nor_an_unfinished_one_is_a_success() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("result", "old")]));
+    for (script, why) in [("true", "did not write `result`"), ("sleep 600 >result 2>&1 &", "may be incomplete")] {
+        let ran = laptop.run(&cluster, "run -n --send . --return result -- sh -c", &[script]);
+        assert!(ran.status.code() == Some(1) && err(&ran).contains(why), "{ran:?}");
+    }
+    laptop.ok(&cluster, "run -n --send . --send result --return result -- true", &[]);
+    assert_eq!(laptop.read("result"), "old");
+}
+
+#[test]
+fn overlapping_paths_return_a_file_once() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[]));
+    laptop.ok(&cluster, "run -n --return o/ --return o/a -- touch o/a", &[]);
+    assert!(laptop.path("o/a").exists() && !laptop.path(".tenure-replaced").exists());
+}
+
+#[test]
 fn different_contents_under_one_name_are_an_error() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n")]));
     let map = laptop.run(&cluster, "map --input lines --return SUMS -- sh -c", &["echo $0 >> SUMS"]);

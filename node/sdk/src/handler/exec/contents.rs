@@ -13,7 +13,8 @@
 //!   client.
 //! * A cache directory, such as `__pycache__`, is returned only if a returned path names it, or a file in it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -35,7 +36,9 @@ pub(super) struct DirectoryContents {
     pub(super) root: PathBuf,
     /// The paths that the command must create, and that are returned to the client.
     returned: Vec<PathBuf>,
-    /// The sent files below these paths.
+    /// The names that were sent as paths of their own, and not only as a part of a directory.
+    sent_by_name: Vec<PathBuf>,
+    /// The sent files below the returned paths.
     sent: HashMap<PathBuf, SentFile>,
     /// The names at the top level of the directory.
     top_level_names: BTreeSet<OsString>,
@@ -65,6 +68,9 @@ impl DirectoryContents {
     pub(super) fn unpack(root: &Path, archives: Vec<NamedUpload>, returned: &[Word]) -> io::Result<Self> {
         let returned_names = returned.iter().map(checked_name).collect::<io::Result<Vec<_>>>()?;
 
+        let names = archives.iter().filter_map(|(_, sent)| tarball::inner_name(Path::new(&sent.as_ref()?.name.0)));
+        let sent_by_name = names.collect();
+
         // Unpack the archives, and create the directories into which the command will write the returned paths.
         let mut unpacker = Unpacker::new(root, &returned_names)?;
         for (archive, sent_name) in archives {
@@ -84,6 +90,7 @@ impl DirectoryContents {
             unpacked.link_groups.iter().flatten().map(|name| (name.clone(), stamp_at(&root.join(name)))).collect();
         Ok(Self {
             root: root.to_owned(),
+            sent_by_name,
             sent,
             linked,
             returned: returned_names,
@@ -102,9 +109,22 @@ impl DirectoryContents {
             self.sent.get(name).is_some_and(|sent| sent.is_unchanged(&self.root.join(name), found))
         };
         let mut listing = PackList::new(FILE_MAX).returned_from(self.unpacked.clone());
+        // The returned paths may overlap.
+        let listed = RefCell::new(HashSet::new());
         for path in &self.returned {
+            // An earlier result that has arrived in a sent directory must not pass for a new one.
+            let is_stale = fs::metadata(self.root.join(path)).is_ok_and(|found| is_unchanged(path, &found));
+            if is_stale && !self.sent_by_name.contains(path) {
+                let name = path.to_string_lossy();
+                let name = escaping::line(&name);
+                return Err(TaskError::retry(format!(
+                    "the command did not write `{name}`; if the sent version may stay, send that file by its name, too"
+                )));
+            }
             let is_left_out = |name: &Path, found: &Metadata| {
-                is_unchanged(name, found) || (name != path && name.file_name().is_some_and(is_cache))
+                is_unchanged(name, found)
+                    || (name != path && name.file_name().is_some_and(is_cache))
+                    || !listed.borrow_mut().insert(name.to_owned())
             };
             listing.add_except(&self.root.join(path), path, &is_left_out).map_err(|error| failure(path, &error))?;
         }

@@ -146,6 +146,8 @@ impl ProcessGroup {
         let loss = has_lost_end.then(|| {
             format!("the output is cut: {}; `wait` for background processes, or redirect their output", end.cut)
         });
+        let may_return_parts = end.has_killed && written.returns_files;
+        let loss = loss.or_else(|| may_return_parts.then(|| UNFINISHED_FILES.to_owned()));
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
         if end.cause == Cause::Exited && end.printed.report.exit_code == Some(0) {
             end.printed.loss = end.printed.loss.take().or(loss.map(TaskError::retry));
@@ -337,6 +339,9 @@ impl ProcessGroup {
         self.leader.collect();
     }
 }
+
+const UNFINISHED_FILES: &str =
+    "background processes were killed, so the returned files may be incomplete; `wait` for them, or stop them";
 
 /// The streams that have not been read to their end yet, expressed as the [`Cut`] that a result would have now.
 type OpenStreams = watch::Sender<Cut>;

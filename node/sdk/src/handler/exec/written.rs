@@ -39,7 +39,7 @@ pub(super) struct Written {
     /// See [`ExecPayload::short_result`].
     has_short_result: bool,
     /// True if the result needs space for the name of the returned files.
-    returns_files: bool,
+    pub(super) returns_files: bool,
 }
 
 /// The output of a command that has ended.
