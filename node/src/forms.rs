@@ -43,6 +43,7 @@ fn forms_never_change() {
         store: Some(StoreFault::Away),
         is_archive_failing: true,
         lacks_scratch_space: true,
+        start_error: Some(24),
         symptoms: Symptoms {
             disk: Some(SlowDisk::Takes(700)),
             late_ms: Some(300),

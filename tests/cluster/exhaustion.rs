@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use api::types::{Delivery, NewTask, TaskEventKind, TaskState};
+use api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState};
 
 use crate::support::{Running, TestCluster, command, shell, skipped};
 
@@ -25,8 +25,7 @@ fn at_most_once_commands_leave_a_node_that_is_out_of_file_descriptors() {
     };
     // Each node has one slot, so the third task goes to the exhausted node.
     let tasks = [0, 1, 2].map(submit);
-    let log = || fs::read_to_string(cluster.processes.log(2)).unwrap_or_default();
-    cluster.until("it has declined one", || log().contains("a command is left to other workers"));
+    cluster.until("it is reported", || cluster.problems(&ProblemCode::FailingWorker).concat().contains("open files"));
     ledger.open();
     for task in tasks {
         assert_eq!(cluster.ended(&task).state, TaskState::Done);

@@ -49,6 +49,8 @@ pub(crate) struct Alarms {
     pub(crate) is_archive_failing: bool,
     /// True if the node has recently had no disk space for the working directory of a command.
     pub(crate) lacks_scratch_space: bool,
+    /// The number of the system's error that has recently kept the node from starting a command.
+    pub(crate) start_error: Option<u8>,
     /// The faults of this node's disk, process and links.
     pub(crate) symptoms: Symptoms,
 }
@@ -80,6 +82,7 @@ impl Alarms {
             store: tags.get(STORE).and_then(|fault| StoreFault::parse(fault)),
             is_archive_failing: tags.contains_key(ARCHIVE),
             lacks_scratch_space: tags.contains_key(SCRATCH),
+            start_error: number(START),
             symptoms: Symptoms::from_tags(tags),
         }
     }
@@ -92,6 +95,7 @@ impl Alarms {
             (CERTIFICATE, self.certificate_days.map(u32::from)),
             (DOWN, self.nodes_down.map(u32::from)),
             (SOLE, self.sole_outputs),
+            (START, self.start_error.map(u32::from)),
         ];
         let voters =
             Vec::from_iter(self.unheard_voters.iter().map(|(node, Incarnation(number))| format!("{node}.{number}")));
@@ -140,7 +144,7 @@ pub(crate) async fn watch(directory: Option<PathBuf>, keyring: Option<Arc<Keyrin
     }
 }
 
-/// Checks the outputs, the store and the archive at intervals, as long as the node runs.
+/// Checks the outputs, the store, the archive and the starts of commands at intervals, as long as the node runs.
 pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>) {
     loop {
         let sole = u32::try_from(files.sole_outputs()).unwrap_or(u32::MAX);
@@ -154,6 +158,8 @@ pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>
             let lacked_scratch_space = std::mem::replace(&mut known.lacks_scratch_space, lacks_scratch_space);
             lacked_scratch_space != lacks_scratch_space || before != found
         });
+        let start_error = sdk::handler::exec::recent_start_error().and_then(|number| number.try_into().ok());
+        alarms.send_if_modified(|known| std::mem::replace(&mut known.start_error, start_error) != start_error);
         // The pause ends early when a leaving node has handed its files over to other nodes. It may stop right after
         // that, and its last alarm decides if it can be removed.
         let _ = tokio::time::timeout(INTERVAL, files.handed_over()).await;
@@ -226,6 +232,7 @@ const LOST: &str = "lost";
 const STORE: &str = "store";
 const ARCHIVE: &str = "archive";
 const SCRATCH: &str = "scratch";
+const START: &str = "start";
 
 /// The pause between two checks.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);

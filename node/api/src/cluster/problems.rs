@@ -111,7 +111,8 @@ words! {
         ScheduleSkips = "schedule-skips",
         /// The last run of a schedule has failed or was lost. The subject is the schedule.
         FailingSchedule = "failing-schedule",
-        /// Tasks fail on one worker or on its GPUs, but succeed elsewhere. The subject is the worker.
+        /// Tasks fail on one worker or on its GPUs, but succeed elsewhere; or a node cannot start commands. The subject
+        /// is the worker.
         FailingWorker = "failing-worker",
         /// A hook has failed, so a failure may have gone unreported. The subject is the hook's schedule or job, or
         /// otherwise its task type.

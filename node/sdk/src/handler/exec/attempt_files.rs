@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::handler::ReportFiles;
-use super::runner::try_spawn_blocking;
+use super::runner::{not_started, try_spawn_blocking};
 use crate::handler::task_error::TaskError;
 
 /// The files of one attempt on a node. They are removed when this is dropped.
@@ -24,7 +24,7 @@ impl ExecAttemptFiles {
             let why = format!("the node's disk hangs: the command's files were not created in {CREATION_TIMEOUT:?}");
             return Err(TaskError::retry(why).declining(true));
         };
-        created?.map_err(|error| TaskError::postponed(format!("cannot create the command's files: {error}")))
+        created?.map_err(|error| not_started("cannot create the command's files", &error))
     }
 
     pub(super) fn get(&self) -> &ReportFiles {

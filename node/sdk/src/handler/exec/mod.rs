@@ -63,6 +63,8 @@ pub use payload::{ExecPayload, SentName};
 #[doc(hidden)]
 pub use program::{Program, ProgramReports};
 pub use report::Report;
+#[doc(hidden)]
+pub use runner::recent_start_error;
 use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use step_files::{PRIVATE_DIRECTORY, STEP_KEY, STEP_PREFIX, StepFiles, WORKER_NODES};

@@ -24,7 +24,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::escaping;
 use nix::errno::Errno;
@@ -230,7 +230,7 @@ impl CommandRunner {
                     ..GroupEnd::default()
                 })
             }
-            _ if is_exhaustion(error) => TaskError::postponed(format!("cannot start `{program}`: {error}")),
+            _ if is_exhaustion(error) => not_started(&format!("cannot start `{program}`"), error),
             _ => TaskError::retry(format!("cannot start `{program}`: {error}")).because(FailureCause::NotStarted),
         }
     }
@@ -293,7 +293,20 @@ fn is_exhaustion(error: &io::Error) -> bool {
 pub(super) fn try_spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, TaskError> {
-    catch_unwind(AssertUnwindSafe(|| spawn_blocking(work))).map_err(|_| TaskError::postponed("cannot start a thread"))
+    catch_unwind(AssertUnwindSafe(|| spawn_blocking(work)))
+        .map_err(|_| not_started("cannot start a thread", &Errno::EAGAIN.into()))
+}
+
+/// Declines an attempt because of an error of this machine, and notes the error for [`recent_start_error`].
+pub(super) fn not_started(what: &str, error: &io::Error) -> TaskError {
+    *LAST_START_ERROR.lock() = error.raw_os_error().map(|number| (number, Instant::now()));
+    TaskError::postponed(format!("{what}: {error}"))
+}
+
+/// Returns the number of the system's error that has kept this process from starting a command in the last seconds.
+#[must_use]
+pub fn recent_start_error() -> Option<i32> {
+    LAST_START_ERROR.lock().filter(|(_, at)| at.elapsed() < START_ERROR_REPORTED).map(|(number, _)| number)
 }
 
 /// Awaits a step before the start of a command. If the machine could not do it, logs that, and holds the attempt's slot
@@ -322,6 +335,12 @@ const CONCURRENT_STARTS: usize = 4;
 
 /// Time after which a start counts as slow, and no longer delays the next one.
 const SLOW_START: Duration = Duration::from_millis(50);
+
+/// The last error of [`not_started`], with its time. It is shared by the whole process, as the exhausted limits are.
+static LAST_START_ERROR: Mutex<Option<(i32, Instant)>> = Mutex::new(None);
+
+/// Time for which that error is reported.
+const START_ERROR_REPORTED: Duration = Duration::from_secs(30);
 
 /// Time for which an attempt that the machine could not start holds its slot.
 const DECLINE_PAUSE: Duration = Duration::from_millis(500);

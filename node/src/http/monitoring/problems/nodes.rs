@@ -75,6 +75,7 @@ pub(super) fn alarms(node: &dyn NodeAccess, report: &ProblemReport) {
             alarms.store.map(|fault| store(&name, fault)),
             alarms.is_archive_failing.then(|| super::archive::failing(&name)),
             alarms.lacks_scratch_space.then(|| scratch_space(&name)),
+            alarms.start_error.map(|number| start_error(&name, number)),
         ];
         found.into_iter().flatten().for_each(|problem| report.add(problem));
         // Several nodes may have found the same losses.
@@ -95,6 +96,13 @@ fn scratch_space(name: &str) -> ClusterProblem {
     let message = format!("{} has declined a command for lack of space for its files", name.escape_debug());
     let hint = "free space in the node's TMPDIR (by default /var/tmp), or set TMPDIR to a larger disk";
     warning(ProblemCode::Disk, name, message, hint)
+}
+
+fn start_error(name: &str, number: u8) -> ClusterProblem {
+    let error = std::io::Error::from_raw_os_error(number.into());
+    let message = format!("{} cannot start commands, and leaves them to other workers: {error}", name.escape_debug());
+    let hint = "check the node's limits on open files and processes, its memory, and its data directory";
+    warning(ProblemCode::FailingWorker, name, message, hint)
 }
 
 fn certificate(name: &str, days: u8) -> ClusterProblem {
