@@ -301,8 +301,20 @@ fn an_attach_saves_an_edit_and_leaves_an_equal_file_alone() {
 
     laptop.ok(&cluster, "run --return __pycache__/ -- touch __pycache__/named", &[]);
     assert!(laptop.path("__pycache__/named").exists());
-    let said = err(&laptop.run(&cluster, "map --job next --after j --input lines --send out -- true", &[]));
-    assert!(said.contains("files do not pass between jobs"), "{said}");
+}
+
+#[test]
+fn a_job_cannot_send_what_an_awaited_job_returns() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n"), ("out/1", "old")]));
+    laptop.ok(&cluster, "map --job j --detach --input lines --return out/ -- sh -c", &["echo new > out/$0"]);
+    let next =
+        |sent: &str| laptop.run(&cluster, "map --job next --after j --input lines --send", &[sent, "--", "true"]);
+    for sent in ["out", "./out/1", "out/{}", "."] {
+        let refused = next(sent);
+        assert!(refused.status.code() == Some(2) && err(&refused).contains("returns files there"), "{refused:?}");
+    }
+    let warned = next("lines");
+    assert!(warned.status.success() && err(&warned).contains("files do not pass between jobs"), "{warned:?}");
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod tests;
 
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
 
 use api::diagnostic::Diagnostic;
 use api::text::truncated;
@@ -94,7 +95,12 @@ impl Input {
 
     /// Returns true if the commands receive files.
     pub(crate) fn sends_files(&self) -> bool {
-        !self.args.command_options.files.send.is_empty()
+        !self.sent_paths().is_empty()
+    }
+
+    /// Returns the paths of `--send`, with their placeholders.
+    pub(crate) fn sent_paths(&self) -> &[PathBuf] {
+        &self.args.command_options.files.send
     }
 
     /// Returns the archives of the files that all commands receive.

@@ -218,7 +218,8 @@ pub(super) async fn map(
             }
         }
         if input.sends_files() {
-            sent_files::warn_of_dependencies(&new_job.after, &frame.cluster()?, &frame.output).await;
+            sent_files::check_dependencies(input.sent_paths(), &new_job.after, &frame.cluster()?, &frame.output)
+                .await?;
         }
         let (handle, job) = JobInput::read(name, input, task, frame).await?.send(new_job).await?;
         is_uploaded.set(true);

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use api::client::Cluster;
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::tasks::jobs::{self, JobTasksQuery};
 use api::text::{listed, quoted};
 use api::types::{JobTasks, Task};
@@ -30,17 +30,36 @@ pub(super) async fn first_command(name: &str, cluster: &Cluster) -> Option<ExecP
     command_of(page.tasks.first()?)
 }
 
-/// Warns if a job that sends files waits for a job that returns files, because it does not get those.
-pub(super) async fn warn_of_dependencies(after: &[String], cluster: &Cluster, output: &Output) {
+/// Refuses to send a path that an awaited job returns, because the lines would get an old version of it.
+///
+/// Only the first line of that job is read, and the placeholders in `sent` have no values yet. So an awaited job that
+/// returns other paths causes a warning.
+pub(super) async fn check_dependencies(
+    sent: &[PathBuf],
+    after: &[String],
+    cluster: &Cluster,
+    output: &Output,
+) -> Result<(), Diagnostic> {
     for name in after {
-        if first_command(name, cluster).await.is_some_and(|command| !command.returned.is_empty()) {
-            let name = quoted(name);
+        let returned = first_command(name, cluster).await.unwrap_or_default().returned;
+        let returned = BTreeSet::from_iter(returned.iter().filter_map(|path| tarball::inner_name(Path::new(&path.0))));
+        let is_returned = |path: &Path| tarball::inner_name(path).is_some_and(|inner| overlaps(&inner, &returned));
+        let name = quoted(name);
+        if let Some(path) = sent.iter().find(|path| is_returned(path)) {
+            let path = shown(path);
+            let why = format!("cannot send `{path}`: {name} returns files there, and files do not pass between jobs");
+            let hint =
+                format!("fetch them with `tenure job attach {name}`, and then submit without waiting for {name}");
+            return Err(Diagnostic::new(Code::Usage, why).hint(hint));
+        }
+        if !returned.is_empty() {
             output.warning(&format!(
                 "files do not pass between jobs: --send takes them as they are on this machine now, without those that \
                  {name} has yet to return; to send those, run `tenure job attach {name}` first"
             ));
         }
     }
+    Ok(())
 }
 
 /// Uploads the files of `job retry --send`, and returns their hashes. `named` are the tasks that the user has chosen
