@@ -46,8 +46,8 @@ use crate::tasks::task_name::parse_response_id;
 #[command(
     mut_arg("retries", |flag| flag.help("Number of retries after failed attempts [default: 0]")),
     mut_arg("key", |flag| flag.help(
-        "Idempotency key: a second run with the same key shows the output of the first run instead of starting the \
-         command again. Ctrl-C does not cancel a task that has a key"
+        "Idempotency key: a second run with the same key shows the output of the first run, or fails if its command \
+         or files differ. Ctrl-C does not cancel a task that has a key"
     ))
 )]
 pub struct Args {
