@@ -1,4 +1,4 @@
-"""Counts the requests of a default Python worker and the bytes that it receives, in short and long workflows.
+"""Counts the requests of one Python worker process and the bytes that it receives, in short and long workflows.
 
 For a sliding window of calls, it also compares the CPU time of the worker.
 """
@@ -56,7 +56,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         Meter(cluster.http_ports[0]) as meter,
     ):
         cluster.stack.callback(meter.shutdown)
-        worker = cluster.start_worker("cost_rows", ports=[meter.port])
+        worker = cluster.start_worker("cost_rows", "--slots=4", ports=[meter.port])
         cluster.wait_for_kind(options.rows[0])
         for row in options.rows:
             short = WINDOW_ITEMS if row == "window" else options.rounds
