@@ -420,6 +420,16 @@ fn options(bug: Bug, seed: u64) -> Options {
             Options::draw_with_resources(seed)
         }
         Machine(OverlooksPendingOffer) | Machine(TrustsOldWelcome) => Options::draw_with_offers(seed),
+        // A call must reach its deadline in an outage, after one of its tries has entered the log.
+        Machine(UnknownIsNo | RefusalSpeaksForAll) => {
+            Options { cut: 40, heal: 10, twice: 200, pace: 400 * MS, has_only_slow_disks: false, ..drawn }
+        }
+        // A dispatch must be lost while its link stays up.
+        Machine(NeverReconciles) => Options { busy: 50, has_only_slow_disks: false, ..drawn },
+        // Work under a lock must outlast its session.
+        Machine(WorksUntilTold | MarginBehindTheEnd) => {
+            Options { rights: 600, sessions: 150, pause: 5, cut: 40, heal: 10, has_only_slow_disks: false, ..drawn }
+        }
         Machine(HearsFormerNode) => {
             Options { programs: 4, cut: 40, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn }
         }
@@ -444,16 +454,22 @@ fn with_rival_founders(seed: u64) -> Options {
 /// makes it miss the bug, the search continues with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        State(JudgesWithoutFence) | Machine(CountsFromAnswer) => Some(11),
+        Machine(NeverReconciles | WorksUntilTold | MarginBehindTheEnd) => Some(4),
+        Machine(KeepsLostPartners) => Some(9),
+        State(JudgesWithoutFence | ReadsBesideWriter) | Machine(CountsFromAnswer | RaisesWithMost) => Some(11),
+        Machine(RefusalSpeaksForAll) => Some(12),
+        Machine(FoundsBesideMember) => Some(14),
+        Machine(UnknownIsNo) => Some(16),
         Machine(PlacesTwice) => Some(17),
-        Machine(UnknownIsNo) => Some(19),
-        State(StartsAfterDeadline) | Machine(RefusalSpeaksForAll) => Some(23),
+        Machine(ReadsBlindly | ReadsOldTree) => Some(18),
+        State(StartsAfterDeadline) => Some(23),
         Machine(OutlivesItsSession) => Some(26),
-        Machine(NeverReconciles) | Machine(HearsFormerNode) => Some(31),
-        Machine(ReadsBlindly) => Some(33),
-        State(GoodbyeLosesAll) => Some(40),
+        Machine(HearsFormerNode) => Some(31),
+        State(GoodbyeLosesAll) | Machine(AcceptsBelowPromise) => Some(40),
+        Machine(FoundsOnMajority) => Some(45),
         State(ForgetsQuota) | State(PurgesAssigned) => Some(58),
-        State(AdmitsOldBuilds) => Some(84),
+        State(AdmitsOldBuilds) => Some(106),
+        Machine(AcceptsAlone) => Some(108),
         Machine(AwaitsOwnDisk) => Some(137),
         State(FullForAll) => Some(140),
         _ => None,
