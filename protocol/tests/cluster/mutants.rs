@@ -92,6 +92,11 @@ fn every_deliberate_bug_is_found() {
                     {
                         Some((seed, why)) => {
                             println!("{bug:?}: {:.1} CPU-seconds, seed {seed} {why}", cpu_seconds() - before);
+                            set(None);
+                            if let Err(why) = run(seed, options(bug, seed), false) {
+                                println!("{bug:?}: seed {seed} also fails without the bug {why}");
+                                survivors.lock().expect("no holder of the lock panics").push(bug);
+                            }
                         }
                         None => survivors.lock().expect("no holder of the lock panics").push(bug),
                     }
