@@ -251,6 +251,14 @@ def chain(case: str, left: int) -> None:
 
 
 @tenure.task(retries=0)
+def spawn_and_fail(case: str) -> None:
+    """Spawn a task whose input differs in each replay."""
+    tenure.current().spawn("survey", chain.with_args(f"{case} {len(SEEN[case])}", 0))
+    SEEN[case].append("spawned")
+    raise tenure.Fatal("replay this")
+
+
+@tenure.task(retries=0)
 async def window(case: str, count: int) -> None:
     """Keep four children running, and note each call that an attempt passes."""
     run, semaphore = tenure.current(), asyncio.Semaphore(4)

@@ -151,6 +151,11 @@ class Decisions(cases.Base):
         self.client.submit(decisions.chain, "chain", 12)
         self.until(lambda: len({*SEEN["chain"]}) == 13)
 
+    def test_a_repeated_spawn_with_another_input_pauses(self) -> None:
+        task = self.client.submit(decisions.spawn_and_fail, "respawn")
+        assert self.settled(task)["state"] == "failed"
+        assert "cannot be spawned" in self.settled(task.replay(from_step="survey"))["pause"]["why"]
+
     def test_a_long_window_is_not_passed_again_for_each_child(self) -> None:
         with mock.patch("tenure._workflows.watcher.LINGER_PER_STEP", 60):
             self.client.submit(decisions.window, "window", 2 * LINGER_STEPS).result(120)

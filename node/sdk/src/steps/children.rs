@@ -273,9 +273,6 @@ impl<'a, T: Send + 'a> Child<'a, T> {
             // `record` submits task definitions, and returns their ids.
             let submitted = cx.client().record(vec![task]).await?;
             let first = submitted.first().ok_or_else(|| TaskError::retry("the cluster has recorded no task"))?;
-            if !first.fresh {
-                cx.log(format!("warning: {} was already submitted with its key, and keeps its input", first.task));
-            }
             Ok::<_, TaskError>(first.task)
         };
         cx.step(name, submit).undone_by(undo).into_future()

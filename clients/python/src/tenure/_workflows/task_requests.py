@@ -17,7 +17,6 @@ from .._submission.describe import describe
 from .._submission.hooks import tell_submitted
 from ..attempts import Attempt
 from ..errors import Lost, Stopped, TenureError
-from ..steps._mistakes import warn
 from ..steps.errors import Suspended
 from ..tasks import Call
 from .records import Record
@@ -34,9 +33,6 @@ class TaskRequests:
         new = describe(call, {**options, "key": key})
         recorded = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")
         id: str = recorded["id"]
-        # `fresh` is false if a task with this key existed already.
-        if not recorded["fresh"]:
-            warn(self._attempt, f"{id} was already spawned with the key `{key}`, and keeps its original input")
         # Call the application's `on_submitted` hooks.
         tell_submitted(new, id)
         return id
