@@ -33,7 +33,7 @@ pub use self::checked_read::CheckedRead;
 pub use self::jobs::{depends_on_job, judge_job};
 pub use self::request::{AccessRequest, NodeRequest};
 pub use crate::state::migration::{ATTACHED, attached_to};
-use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, TaskEffect};
+use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, ScheduleOrder, TaskEffect};
 use crate::types::{SessionId, TaskId};
 
 /// An object that a request names only by its id, so that its name is not known here. For example, a request to cancel
@@ -132,6 +132,7 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
     let Operation::Schedule(operation) = operation else { return None };
     match operation {
         ScheduleOperation::Run(name) | ScheduleOperation::Resume { name, .. } => Some(name),
+        ScheduleOperation::IfEdition { name, order, .. } => (*order != ScheduleOrder::Pause).then_some(name.as_str()),
         ScheduleOperation::Define { .. }
         | ScheduleOperation::Replace { .. }
         | ScheduleOperation::Set { .. }

@@ -139,7 +139,8 @@ pub use tasks::features::jobs::{
 pub use tasks::features::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::features::schedules::{
     DueDates, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule, ScheduleDefinition,
-    ScheduleDetails, ScheduleOperation, ScheduleRange, ScheduleRuns, SkipReason, SkippingSchedule, Skips, Timing,
+    ScheduleDetails, ScheduleOperation, ScheduleOrder, ScheduleRange, ScheduleRuns, SkipReason, SkippingSchedule,
+    Skips, Timing,
 };
 pub use tasks::features::uploads::{Announcement, Upload, UploadHash, UploadKey};
 pub use tasks::features::workflows::{
@@ -166,7 +167,7 @@ use self::joins::Joins;
 use self::keys::Keys;
 pub use self::keys::{
     Changes, Condition, Delete, Expect, KeyChange, KeyEnd, KeyEvent, KeyOperation, KeyPage, KeyResult, List, Put,
-    SEQUENCE_DIGITS, Transacted, Transaction, Value, Watch,
+    SEQUENCE_DIGITS, Transacted, Transaction, Update, Value, Watch,
 };
 use self::nodes::Nodes;
 pub use self::nodes::defaults::KindDefaults;

@@ -141,6 +141,7 @@ impl Judge<'_> {
                     | ScheduleOperation::Pause(_)
                     | ScheduleOperation::Resume { .. }
                     | ScheduleOperation::Run(_)
+                    | ScheduleOperation::IfEdition { .. }
                     | ScheduleOperation::Tick { .. } => Ok(()),
                 }
             }
@@ -172,9 +173,10 @@ impl Judge<'_> {
                     | TurnEffect::Await(_) => Ok(()),
                 })
             }
-            ActorAction::Remove(_) | ActorAction::RetryDead(_) | ActorAction::RemoveDead(_) => {
-                self.need(ClientRole::Operator, AccessScope::Name(&kind.name))
-            }
+            ActorAction::Remove(_)
+            | ActorAction::RemoveEdition { .. }
+            | ActorAction::RetryDead(_)
+            | ActorAction::RemoveDead(_) => self.need(ClientRole::Operator, AccessScope::Name(&kind.name)),
         }
     }
 
@@ -292,6 +294,7 @@ impl Judge<'_> {
                 KeyOperation::Get(key) => self.need(ClientRole::Observer, AccessScope::Key(key))?,
                 KeyOperation::Put(put) => self.put(put)?,
                 KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, AccessScope::Key(&delete.key))?,
+                KeyOperation::Update(update) => self.need(ClientRole::Submitter, AccessScope::Key(&update.key))?,
             }
         }
         Ok(())

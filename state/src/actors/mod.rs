@@ -90,6 +90,16 @@ impl State {
                 Ok(Answer::Actors(ActorAnswer::Judged(acceptances.collect())))
             }
             ActorAction::Remove(key) => self.actors.remove(&actor(key), step).map(|()| Answer::Ok),
+            ActorAction::RemoveEdition { key, edition } => {
+                let view = self.actor_view(&actor(key));
+                if view.edition() != *edition {
+                    return Err(Refused::Conflict { current: view.revision() });
+                }
+                self.change_actors(
+                    &ActorOperation { kind: kind.clone(), action: ActorAction::Remove(key.clone()) },
+                    changes,
+                )
+            }
             ActorAction::RetryDead(ids) => {
                 Ok(Answer::Count(ids.iter().filter(|id| self.actors.retry_dead(kind, **id, step)).count() as u64))
             }
@@ -244,7 +254,7 @@ impl ActorAction {
             Self::Send { received: ids, .. } | Self::RetryDead(ids) | Self::RemoveDead(ids) => ids.len(),
             Self::Report { reports, .. } => reports.iter().map(HostReport::steps).sum(),
             Self::SendEach { received, .. } => received.len(),
-            Self::Remove(_) | Self::NoteStart { .. } => 1,
+            Self::Remove(_) | Self::RemoveEdition { .. } | Self::NoteStart { .. } => 1,
         }
     }
 }

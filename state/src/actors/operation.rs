@@ -77,6 +77,13 @@ pub enum ActorAction {
         /// A description of the problem, or `None` if it has ended.
         failure: Option<String>,
     },
+    /// Acts like [`Self::Remove`] if the actor has this edition. Another edition is refused with [`Refused::Conflict`].
+    RemoveEdition {
+        /// The key of the actor.
+        key: Arc<str>,
+        /// The [`ActorView::edition`](crate::ActorView::edition) that the caller has read.
+        edition: u64,
+    },
 }
 
 /// A message of a client for an actor.
@@ -138,6 +145,7 @@ impl ActorOperation {
             }
             ActorAction::Report { reports, .. } => reports.iter().map(HostReport::size).sum(),
             ActorAction::Remove(key) => key.len(),
+            ActorAction::RemoveEdition { key, .. } => 10 + key.len(),
             ActorAction::RetryDead(messages) | ActorAction::RemoveDead(messages) => 9 * messages.len(),
             ActorAction::SendEach { messages, received } => {
                 messages.iter().map(|(key, message)| 5 + key.len() + message.size()).sum::<usize>() + 9 * received.len()

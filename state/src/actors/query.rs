@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ActorFailure, ActorId, MessageOrigin, TurnResult};
 use crate::bounds::{MAX_KEY, check_size};
+use crate::digest::{Tag, fingerprint};
 use crate::types::{Fence, MessageId, Revision, SessionId};
 use crate::{Holding, Refused, SetId, SetRange};
 
@@ -180,6 +181,22 @@ pub struct ActorView {
     pub shard: u32,
     /// The name of the node that holds the shard, and the fencing token of its grant.
     pub host: Option<(Arc<str>, Fence)>,
+}
+
+impl ActorView {
+    /// Returns the revision at which the state last changed, or zero if the actor has no state.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.state.as_ref().map_or(Revision(0), |state| state.modified)
+    }
+
+    /// Returns a hash of the data that a removal deletes, as far as this view shows it: the revision of the state, the
+    /// number of messages, and the names of the timers.
+    #[must_use]
+    pub fn edition(&self) -> u64 {
+        let timers: Vec<&str> = self.timers.iter().map(|(name, _)| &**name).collect();
+        fingerprint(Tag::ActorState, &(self.revision(), self.waiting, timers))
+    }
 }
 
 /// An actor, as it is shown in a list.

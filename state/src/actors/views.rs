@@ -114,7 +114,7 @@ impl State {
         Some(Mail { batches: within(MAIL_BYTES, batches, MessageBatch::size), holding })
     }
 
-    fn actor_view(&self, actor: &ActorId) -> ActorView {
+    pub(super) fn actor_view(&self, actor: &ActorId) -> ActorView {
         let time_left =
             |timer: &Timer| if let Timer::Set(at, _) = timer { at.since(self.time) } else { Duration::ZERO };
         let host = self.rights.shards.holder(&actor.kind, actor.shard());

@@ -16,7 +16,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::Numbered as _;
-use crate::{Command, Operation, Query, ScheduleOperation};
+use crate::{
+    ActorAction, ActorOperation, Command, IdempotentWrite, KeyOperation, Operation, Query, ScheduleOperation,
+    Transaction,
+};
 
 /// The version of a cluster, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -77,7 +80,15 @@ impl Operation {
                 defaults.values().map(|choices| choices.fields_since()).fold(Version::FLOOR, Ord::max)
             }
             Self::Replay(replay) => replay.fields_since(),
-            Self::Idempotent(request) => request.fields_since(),
+            Self::Idempotent(request) => match &request.write {
+                IdempotentWrite::Transact(transaction) => request.fields_since().max(transaction.since()),
+                IdempotentWrite::Put(_) | IdempotentWrite::Delete(_) | IdempotentWrite::Right(_) => {
+                    request.fields_since()
+                }
+            },
+            Self::Transact(transaction) => transaction.since(),
+            Self::Schedule(ScheduleOperation::IfEdition { .. })
+            | Self::Actors(ActorOperation { action: ActorAction::RemoveEdition { .. }, .. }) => Version::V12,
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since(),
@@ -92,7 +103,6 @@ impl Operation {
             | Self::Cancel { .. }
             | Self::Put(..)
             | Self::Delete(..)
-            | Self::Transact(..)
             | Self::Close
             | Self::OpenSession(..)
             | Self::EndSession { .. }
@@ -126,6 +136,17 @@ impl Operation {
             | Self::Withdraw { .. } => Version::FLOOR,
         };
         of_hooks.fold(own, Ord::max)
+    }
+}
+
+impl Transaction {
+    /// Returns the first cluster version that accepts this transaction.
+    fn since(&self) -> Version {
+        let since = |operation: &KeyOperation| match operation {
+            KeyOperation::Get(_) | KeyOperation::Put(_) | KeyOperation::Delete(_) => Version::FLOOR,
+            KeyOperation::Update(_) => Version::V12,
+        };
+        self.then.iter().chain(&self.or_else).map(since).fold(Version::FLOOR, Ord::max)
     }
 }
 

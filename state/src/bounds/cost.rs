@@ -76,7 +76,7 @@ impl State {
                     .map(|it| if let HostWork::Release(running) = &it.work { SEVERAL + running.len() } else { 1 })
                     .sum(),
                 ActorAction::NoteStart { .. } => 1,
-                ActorAction::Remove(_) => PAGE,
+                ActorAction::Remove(_) | ActorAction::RemoveEdition { .. } => PAGE,
                 ActorAction::RetryDead(letters) | ActorAction::RemoveDead(letters) => letters.len(),
             },
             _ => operation.submission().map_or(0, |submission| {

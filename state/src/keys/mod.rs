@@ -159,6 +159,27 @@ impl Keys {
         Ok(())
     }
 
+    /// Replaces the value of a key under this revision if its precondition holds.
+    fn update(
+        &mut self,
+        Update { key, value, expect }: &Update,
+        revision: Revision,
+        context: &WriteContext<'_>,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<(), Refused> {
+        self.require_open(key, Permissions::WRITE)?;
+        expected(*expect, self.revision_of(key))?;
+        let old = self.get(key).ok_or(Refused::NotFound)?;
+        let path_write = &mut PathWrite { revision, time: context.time, changes };
+        let attributes = self.has_tree().then(|| Attributes { is_null: false, ..self.rewritten(key, path_write) });
+        // A key of the tree may expire when it is idle, and then each write restarts that time.
+        let expires = attributes.as_ref().map_or(old.expires, |it| it.expiry(old.expires, context.time));
+        let value = Value { value: value.clone(), modified: revision, expires, ..old.clone() };
+        self.check_room(key, weight(key, &value, attributes.as_ref()), context)?;
+        self.store(key.as_str().into(), value, attributes, path_write);
+        Ok(())
+    }
+
     /// Removes a key under this revision if its precondition holds.
     pub(super) fn delete(
         &mut self,

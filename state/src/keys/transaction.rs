@@ -78,6 +78,12 @@ impl Keys {
                         done => done.map(|()| KeyResult::Deleted(true))?,
                     }
                 }
+                KeyOperation::Update(update) => {
+                    write_once(&mut written, Cow::from(&update.key))?;
+                    self.save(&update.key, savepoint);
+                    self.update(update, revision, context, changes)?;
+                    KeyResult::Written(update.key.clone())
+                }
             });
         }
         Ok(results)
@@ -138,6 +144,11 @@ fn check_branch(branch: &[KeyOperation]) -> Result<(), Refused> {
             KeyOperation::Delete(delete) => {
                 check_key(&delete.key)?;
                 write_once(&mut written, Cow::from(&delete.key))?;
+            }
+            KeyOperation::Update(update) => {
+                check_key(&update.key)?;
+                bytes += update.value.len();
+                write_once(&mut written, Cow::from(&update.key))?;
             }
         }
     }

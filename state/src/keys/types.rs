@@ -71,6 +71,17 @@ pub struct Delete {
     pub expect: Expect,
 }
 
+/// Replaces the value of an existing key. Unlike a [`Put`], it keeps the key's owner and its expiry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Update {
+    /// The key.
+    pub key: String,
+    /// The new value.
+    pub value: Bytes,
+    /// The precondition.
+    pub expect: Expect,
+}
+
 /// The precondition of a write to a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Expect {
@@ -112,6 +123,7 @@ impl Transaction {
             KeyOperation::Get(key) => 20 + key.len(),
             KeyOperation::Put(put) => 10 + put.size(),
             KeyOperation::Delete(delete) => 40 + delete.key.len(),
+            KeyOperation::Update(update) => 50 + update.key.len() + update.value.len(),
         };
         let branches = self.then.iter().chain(&self.or_else).map(operation).sum::<usize>();
         30 + branches + self.when.iter().map(condition).sum::<usize>()
@@ -155,6 +167,8 @@ pub enum KeyOperation {
     Put(Put),
     /// Removes a key, if it exists.
     Delete(Delete),
+    /// Replaces the value of a key. The transaction is refused if the key does not exist.
+    Update(Update),
 }
 
 /// The result of a transaction.

@@ -394,3 +394,27 @@ fn a_full_cluster_refuses_a_transaction_that_would_grow_it_and_takes_one_that_do
     let swap = transact(vec![remove, KeyOperation::Put(put(fits))]);
     assert!(matches!(ask(swap), Answer::Transacted(Transacted { held: true, .. })));
 }
+
+#[test]
+fn an_update_keeps_the_owner_and_the_expiry() {
+    let mut world = World::new();
+    let owner = world.register(LONG);
+    let update = |key: &str, expect| {
+        let then = vec![KeyOperation::Update(Update { key: key.into(), value: "new".into(), expect })];
+        Operation::Transact(Transaction { then, ..Transaction::default() })
+    };
+    assert_eq!(update("a", Expect::Any).since(), state::version::Version::V12);
+    world.client(Operation::Put(Put { ttl: Some(Duration::from_secs(2)), ..of(owner, "a") }));
+    let old = found(&world, "a").unwrap();
+    world.advance(Duration::from_secs(1));
+
+    let seen = Expect::Revision(old.modified);
+    let modified = transacted(world.client(update("a", seen))).revision;
+    assert_eq!(found(&world, "a"), Some(Value { value: "new".into(), modified, ..old }));
+    assert_eq!(world.client(update("a", seen)), Answer::Refused(Refused::Conflict { current: modified }));
+    assert_eq!(world.client(update("b", Expect::Any)), Answer::Refused(Refused::NotFound));
+
+    world.advance(Duration::from_secs(1));
+    world.expire();
+    assert_eq!(found(&world, "a"), None);
+}

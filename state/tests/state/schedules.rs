@@ -173,3 +173,25 @@ fn schedules_are_listed_by_name_in_pages() {
     assert_eq!(names(Some("b"), 2), ["report"]);
     assert!(names(Some("report"), 2).is_empty());
 }
+
+#[test]
+fn an_order_for_another_edition_changes_nothing() {
+    let mut world = world(Overlap::Skip, Missed::All);
+    let seen = view(&world).edition;
+    set(&mut world, schedule(Overlap::Queue, Missed::All), FIRST);
+    let before = view(&world);
+    for late in [ScheduleOrder::Run, ScheduleOrder::Pause, ScheduleOrder::Resume(tick(1))] {
+        let operation = late.operation("report".into(), seen);
+        assert_eq!(Operation::Schedule(operation.clone()).since(), state::version::Version::V12);
+        assert_eq!(order(&mut world, operation), Answer::Refused(Refusal::new(RefusalCode::SCHEDULE_CHANGED).into()));
+        assert_eq!(view(&world), before);
+    }
+
+    let current = |wanted: ScheduleOrder| wanted.operation("report".into(), before.edition);
+    order(&mut world, current(ScheduleOrder::Pause));
+    assert!(view(&world).is_paused);
+    order(&mut world, current(ScheduleOrder::Resume(tick(1))));
+    assert_eq!((view(&world).is_paused, view(&world).next), (false, tick(1)));
+    order(&mut world, current(ScheduleOrder::Run));
+    assert_eq!(world.summary().pending, 1);
+}

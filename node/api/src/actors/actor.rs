@@ -20,7 +20,9 @@ endpoints! {
     GET: Endpoint<(Name, Name), (), Actor> = GET "/v1/actors/{kind}/{key}", "getActor";
 
     /// Remove the state, the timers and the waiting messages of an actor.
-    REMOVE: Endpoint<(Name, Name), (), RemovedActor> = DELETE "/v1/actors/{kind}/{key}", "removeActor";
+    REMOVE: Endpoint<(Name, Name), (), RemovedActor> = DELETE "/v1/actors/{kind}/{key}", "removeActor" {
+        .header("If-Match", "The `edition` that the actor must have.")
+    };
 }
 
 rows!(ActorKinds<ActorKind> in kinds, next |page, _| page.next.as_deref());
@@ -109,6 +111,8 @@ pub struct Actor {
     pub revision: u64,
     /// The number of messages in the mailbox.
     pub waiting: u32,
+    /// A string that changes with `revision`, `waiting` and the names of the timers, for the header `If-Match`.
+    pub edition: String,
     /// The timers, sorted by name.
     pub timers: Vec<ActorTimer>,
     /// The shard to which the key belongs.

@@ -310,7 +310,7 @@ pub struct TransactionCondition {
     pub fence: Option<u64>,
 }
 
-/// A step of a transaction. It has exactly one of `get`, `put` and `delete`.
+/// A step of a transaction. It has exactly one of `get`, `put`, `update` and `delete`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -321,6 +321,9 @@ pub struct TransactionStep {
     /// The key to write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub put: Option<String>,
+    /// The existing key whose value is replaced. Unlike `put`, this keeps the key's session and its expiry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub update: Option<String>,
     /// The key to remove.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delete: Option<String>,

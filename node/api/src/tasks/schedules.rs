@@ -38,14 +38,19 @@ endpoints! {
 
     /// Submit the task of a schedule immediately.
     RUN: Endpoint<Name, (), StartedTask> = POST "/v1/schedules/{name}/run", "runSchedule" {
+        .header("If-Match", "The `edition` that the schedule must have.")
         .status(201, "The task was created.")
     };
 
     /// Pause a schedule.
-    PAUSE: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/pause", "pauseSchedule", repeatable;
+    PAUSE: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/pause", "pauseSchedule", repeatable {
+        .header("If-Match", "The `edition` that the schedule must have.")
+    };
 
     /// Resume a paused schedule.
-    RESUME: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/resume", "resumeSchedule", repeatable;
+    RESUME: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/resume", "resumeSchedule", repeatable {
+        .header("If-Match", "The `edition` that the schedule must have.")
+    };
 }
 
 rows!(Schedules<Schedule> in schedules, next |page, _| page.next.as_deref());
@@ -125,6 +130,10 @@ pub struct Schedule {
     pub schema: Schema,
     /// The name of the schedule.
     pub name: String,
+    /// A string that changes with the definition of the schedule, for the header `If-Match`. Absent if the client may
+    /// not read the whole definition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub edition: Option<String>,
     /// The type of the scheduled task.
     pub kind: String,
     /// For an `exec` task, the command as a shell command line, truncated with `...` after 1,000 bytes. Hidden from the

@@ -12,7 +12,7 @@ use api::cron;
 use api::cron::Cron;
 use protocol::state::{
     Answer, Operation, Query, RunSurvey, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
-    ScheduleRange, Timing,
+    ScheduleOrder, ScheduleRange, Timing,
 };
 use protocol::{TaskId, UnixTime};
 
@@ -100,7 +100,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn pause_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
-        self.change_schedule(ScheduleOperation::Pause(name.into())).await.map(drop)
+        pause(self, name.into(), None).await
     }
 
     /// Resumes a paused schedule at its next scheduled time. Runs that were due during the pause are skipped.
@@ -109,9 +109,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn resume_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
-        let ScheduleDetails { name, schedule, .. } = self.schedule(name).await?;
-        let next = first_tick(self, &schedule.timing)?;
-        self.change_schedule(ScheduleOperation::Resume { name, next }).await.map(drop)
+        resume(self, name.into(), None).await
     }
 
     /// Submits the task of a schedule immediately, even if the schedule is paused. Returns the id of the new task.
@@ -120,10 +118,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn run_schedule(&self, name: impl Into<String>) -> Result<TaskId, Error> {
-        match self.change_schedule(ScheduleOperation::Run(name.into())).await? {
-            Answer::Submitted(tasks) if !tasks.is_empty() => Ok(tasks[0].task),
-            other => Err(unexpected(&other)),
-        }
+        run(self, name.into(), None).await
     }
 
     async fn change_schedule(&self, operation: ScheduleOperation) -> Result<Answer, Error> {
@@ -154,6 +149,25 @@ pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, E
         Err(Error::Conflict { .. }) => Ok(false),
         answer => answer.map(|_| true),
     }
+}
+
+/// Submits the task of a schedule. If the schedule does not have the given `edition`, this fails with a conflict.
+pub async fn run(client: &Client, name: String, edition: Option<u64>) -> Result<TaskId, Error> {
+    match client.change_schedule(ScheduleOrder::Run.operation(name, edition)).await? {
+        Answer::Submitted(tasks) if !tasks.is_empty() => Ok(tasks[0].task),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Pauses a schedule, with the same condition as [`run`].
+pub async fn pause(client: &Client, name: String, edition: Option<u64>) -> Result<(), Error> {
+    client.change_schedule(ScheduleOrder::Pause.operation(name, edition)).await.map(drop)
+}
+
+/// Resumes a schedule, with the same condition as [`run`].
+pub async fn resume(client: &Client, name: String, edition: Option<u64>) -> Result<(), Error> {
+    let next = first_tick(client, &named(client, &name).await?.schedule.timing)?;
+    client.change_schedule(ScheduleOrder::Resume(next).operation(name, edition)).await.map(drop)
 }
 
 /// Returns the schedules in this range.

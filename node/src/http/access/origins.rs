@@ -109,7 +109,7 @@ fn is_one_of(origin: &str, nodes: &[SocketAddr]) -> bool {
 
 /// The headers that the web UI sends.
 const ALLOWED_HEADERS: &str =
-    "accept, authorization, content-type, if-match, if-none-match, last-event-id, x-timeout-ms";
+    "accept, authorization, content-type, if-match, if-none-match, last-event-id, x-only-cluster, x-timeout-ms";
 
 /// The headers that the web UI reads.
 const EXPOSED_HEADERS: &str = "etag, x-attempt, x-last, x-offset, x-removed, x-revision";

@@ -6,8 +6,11 @@ use api::endpoint::Name;
 use api::pages::PageQuery;
 use api::types::{Actor, ActorKinds, ActorTimer, Actors, JsonText, RemovedActor, Schema, millis};
 use axum::http::HeaderMap;
+use protocol::state::{ActorAction, ActorId, ActorOperation, Operation};
+use sdk::client::ClientInternals as _;
 
 use crate::http::HttpState;
+use crate::http::server::editions;
 use crate::http::server::input::WantedPage;
 use crate::http::server::routes::{HandlerResult, Routes};
 
@@ -34,6 +37,7 @@ async fn list(state: HttpState, headers: HeaderMap, kind: Name, query: PageQuery
 
 async fn show(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (): ()) -> HandlerResult<Actor> {
     let view = state.answer(state.client(&headers).actors(&kind).inspect(&key)).await?;
+    let (revision, edition) = (view.revision().0, editions::text(view.edition()));
     let (node, fence) = view.host.map(|(node, fence)| (node.to_string(), fence.0)).unzip();
     let timers = view.timers.iter().map(|(name, left)| ActorTimer { name: name.to_string(), left_ms: millis(*left) });
     let stored = view.state.as_ref();
@@ -43,7 +47,8 @@ async fn show(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (
         key,
         state: stored.map(|stored| JsonText::stored(&stored.value)),
         version: stored.map(|stored| stored.version),
-        revision: stored.map_or(0, |stored| stored.modified.0),
+        revision,
+        edition,
         waiting: view.waiting,
         timers: timers.collect(),
         shard: view.shard,
@@ -58,7 +63,13 @@ async fn remove(
     (kind, key): (Name, Name),
     (): (),
 ) -> HandlerResult<RemovedActor> {
-    match state.answer(state.client(&headers).actors(&kind).remove(&key)).await {
+    let actor = ActorId::durable(kind.as_str(), key.as_str());
+    let action = match editions::required(&headers)? {
+        Some(edition) => ActorAction::RemoveEdition { key: actor.key, edition },
+        None => ActorAction::Remove(actor.key),
+    };
+    let operation = Operation::Actors(ActorOperation { kind: actor.kind, action });
+    match state.answer(state.client(&headers).write(operation)).await {
         Err(error) if error.code == Code::NotFound => {
             let (kind, key) = (kind.escape_debug(), key.escape_debug());
             Err(Diagnostic::new(
@@ -66,6 +77,7 @@ async fn remove(
                 format!("nothing is stored for the actor `{key}` of the kind `{kind}`"),
             ))
         }
-        removed => removed.map(|()| RemovedActor { schema: Schema, kind, key }),
+        Err(error) => Err(editions::explained("actor", &key, error)),
+        Ok(_) => Ok(RemovedActor { schema: Schema, kind, key }),
     }
 }

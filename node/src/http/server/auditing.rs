@@ -16,7 +16,7 @@ use axum::http::{Method, Uri};
 use protocol::TaskId;
 use protocol::access::runs_commands;
 use protocol::client::CallWork;
-use protocol::state::{Answer, JobAction, Operation, PauseOperation, ScheduleOperation};
+use protocol::state::{Answer, JobAction, Operation, PauseOperation, ScheduleOperation, ScheduleOrder};
 use protocol::text::abridged;
 use sdk::client::OnResult;
 use sdk::error::Error;
@@ -109,6 +109,11 @@ fn operator_event(operation: &Operation) -> Option<AuditEvent> {
                 ScheduleOperation::Pause(_) => "pause",
                 ScheduleOperation::Resume { .. } => "resume",
                 ScheduleOperation::Run(_) | ScheduleOperation::Tick { .. } => "run",
+                ScheduleOperation::IfEdition { order, .. } => match order {
+                    ScheduleOrder::Run => "run",
+                    ScheduleOrder::Pause => "pause",
+                    ScheduleOrder::Resume(_) => "resume",
+                },
             };
             AuditEvent::ScheduleChanged { name: change.name().to_owned(), action, by: by() }
         }

@@ -5,6 +5,7 @@ pub(crate) mod auditing;
 pub(crate) mod body;
 pub(crate) mod budget;
 mod cluster_id;
+pub(crate) mod editions;
 pub(crate) mod entrance;
 pub(crate) mod explain;
 pub(crate) mod handshakes;

@@ -27,7 +27,7 @@ use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, 
 use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::exec::ExecPayload;
 use sdk::tasks::recurring::check_repeatable;
-use sdk::tasks::schedules::{define, named, next_ticks, read, replace};
+use sdk::tasks::schedules::{self as calls, define, named, next_ticks, read, replace};
 
 use self::settings::Edit;
 use super::hooks::{self, sees_inputs};
@@ -35,6 +35,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
+use crate::http::server::editions;
 use crate::http::server::problem::naming;
 use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 
@@ -186,19 +187,26 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Han
 }
 
 async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<CustomResponse<StartedTask>> {
-    let task =
-        state.answer(state.client(&headers).run_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let (client, edition) = (state.client(&headers), editions::required(&headers)?);
+    let task = state.answer(calls::run(&client, name.clone(), edition)).await.map_err(|why| refused(&name, why))?;
     Ok(CustomResponse::new(StartedTask { schema: Schema, id: task.to_string() }).status(StatusCode::CREATED))
 }
 
 async fn pause(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Schedule> {
-    state.answer(state.client(&headers).pause_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let (client, edition) = (state.client(&headers), editions::required(&headers)?);
+    state.answer(calls::pause(&client, name.clone(), edition)).await.map_err(|why| refused(&name, why))?;
     show(state, headers, name, ScheduleQuery::default()).await.map_err(|why| why.maybe_applied(true))
 }
 
 async fn resume(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Schedule> {
-    state.answer(state.client(&headers).resume_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let (client, edition) = (state.client(&headers), editions::required(&headers)?);
+    state.answer(calls::resume(&client, name.clone(), edition)).await.map_err(|why| refused(&name, why))?;
     show(state, headers, name, ScheduleQuery::default()).await.map_err(|why| why.maybe_applied(true))
+}
+
+/// Adds the name of the schedule to the refusal of an order.
+fn refused(name: &str, why: Diagnostic) -> Diagnostic {
+    editions::explained("schedule", name, naming("schedule", name, why))
 }
 
 fn timing(cron: Option<String>, zone: Option<String>, every_ms: Option<u64>) -> Result<Timing, Diagnostic> {
@@ -253,6 +261,8 @@ fn schedule_response(view: &ScheduleDetails, count: usize) -> Schedule {
     Schedule {
         schema: Schema,
         name: view.name.clone(),
+        // The edition is a hash of the definition, so it would confirm a guess of a hidden input.
+        edition: view.edition.filter(|_| sees_inputs()).map(editions::text),
         kind: view.schedule.task.spec.kind.clone(),
         command: visible_input
             .map(|command_input| Schedule::command_line(command_input.command.iter().map(|word| &word.0))),

@@ -84,6 +84,7 @@ async fn a_transaction_answers_what_each_step_came_to() {
         json!({ "when": [{ "key": "a", "revision": 1, "absent": true }] }),
         json!({ "then": [{ "put": "a", "get": "a" }] }),
         json!({ "then": [{ "put": "a", "value": "%", "value_encoding": "base64" }] }),
+        json!({ "then": [{ "update": "a", "ttl_ms": 5 }] }),
         json!({ "then": [{ "put": "a", "vaule": "1" }] }),
     ] {
         assert_eq!(fixture.post("/v1/txn", wrong.clone()).await.unwrap_err().code, Code::Usage, "{wrong}");

@@ -104,8 +104,8 @@ async fn a_command_is_cut_and_hidden_from_observers() {
         let head = format!("Host: localhost\r\nAuthorization: Bearer {}\r\nConnection: close", token.as_str());
         let answer = fixture.raw(format!("GET /v1/schedules HTTP/1.1\r\n{head}\r\n\r\n")).await;
         assert_eq!(
-            ["imported", "echo '€", "€..."].map(|text| answer.contains(text)),
-            [true, is_shown, is_shown],
+            ["imported", "echo '€", "€...", "edition"].map(|text| answer.contains(text)),
+            [true, is_shown, is_shown, is_shown],
             "{answer}"
         );
     }
@@ -192,4 +192,21 @@ async fn a_schedule_belongs_to_its_application_until_it_is_replaced() {
     assert_eq!(fixture.get("/v1/schedules").await["schedules"][0]["app"], "shop");
     assert_eq!(put(Some("")).await.unwrap_err().code, Code::Invalid);
     assert_eq!(put(None).await.unwrap(), Value::Null);
+}
+
+#[tokio::test]
+async fn an_order_can_require_the_edition_that_was_read() {
+    let fixture = fixture();
+    let set = async |word: &str| {
+        unlimited(&fixture).set_schedule("s", hourly(&[word])).await.unwrap();
+        fixture.get("/v1/schedules/s").await["edition"].as_str().unwrap().to_owned()
+    };
+    let (old, new) = (set("old").await, set("new").await);
+    for verb in ["run", "pause", "resume"] {
+        let order =
+            |edition: &str| fixture.once(Request::post(format!("/v1/schedules/s/{verb}")).header("if-match", edition));
+        assert_eq!(order(&old).await.unwrap_err().code, Code::Conflict, "{verb}");
+        assert_eq!(order("latest").await.unwrap_err().code, Code::Usage, "{verb}");
+        order(&format!("\"{new}\"")).await.unwrap();
+    }
 }

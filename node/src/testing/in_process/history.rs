@@ -365,6 +365,7 @@ impl UncheckedKeys {
                         match step {
                             KeyOperation::Put(put) => unchecked.add(put, true),
                             KeyOperation::Delete(delete) => drop(unchecked.keys.insert(delete.key.clone())),
+                            KeyOperation::Update(update) => drop(unchecked.keys.insert(update.key.clone())),
                             KeyOperation::Get(_) => {}
                         }
                     }

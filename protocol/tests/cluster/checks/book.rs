@@ -182,6 +182,13 @@ impl Book {
                     expected.extend(was_there.then(|| gone(key, next, KeyEnd::Deleted)));
                     KeyResult::Deleted(was_there)
                 }
+                KeyOperation::Update(update) => {
+                    let Some(value) = after.get_mut(&update.key) else { continue };
+                    (value.value, value.modified) = (update.value.clone(), next);
+                    let what = KeyEvent::Put(value.clone());
+                    expected.push(KeyChange { revision: next, key: update.key.as_str().into(), what });
+                    KeyResult::Written(update.key.clone())
+                }
             });
         }
         let revision = if expected.is_empty() { at.before } else { next };

@@ -301,7 +301,7 @@ fn a_prefix_holds_for_every_name_of_a_request() {
                 limit: 1,
             }),
         ];
-        assert_eq!(allowed, [is_covered; 15], "{name}");
+        assert_eq!(allowed, [is_covered; 16], "{name}");
     }
     assert!(!reads(Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 1 }));
 }

@@ -200,6 +200,40 @@ pub enum ScheduleOperation {
         /// Its first tick.
         next: UnixTime,
     },
+    /// Executes an order if the schedule has this edition, and is answered like that order. Another edition is refused
+    /// with [`RefusalCode::SCHEDULE_CHANGED`], so a caller never starts a task that it has not seen.
+    IfEdition {
+        /// The name.
+        name: String,
+        /// The [`ScheduleDetails::edition`] that the caller has read.
+        edition: u64,
+        /// The order.
+        order: ScheduleOrder,
+    },
+}
+
+/// An operator's order that leaves the definition of a schedule as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ScheduleOrder {
+    /// See [`ScheduleOperation::Run`].
+    Run,
+    /// See [`ScheduleOperation::Pause`].
+    Pause,
+    /// See [`ScheduleOperation::Resume`]. The date is the next tick.
+    Resume(UnixTime),
+}
+
+impl ScheduleOrder {
+    /// Returns the operation that gives this order to a schedule. With an `edition`, the operation is conditional.
+    #[must_use]
+    pub fn operation(self, name: String, edition: Option<u64>) -> ScheduleOperation {
+        match (self, edition) {
+            (order, Some(edition)) => ScheduleOperation::IfEdition { name, edition, order },
+            (Self::Run, None) => ScheduleOperation::Run(name),
+            (Self::Pause, None) => ScheduleOperation::Pause(name),
+            (Self::Resume(next), None) => ScheduleOperation::Resume { name, next },
+        }
+    }
 }
 
 /// All schedules.
@@ -299,6 +333,7 @@ impl ScheduleOperation {
             | Self::Pause(name)
             | Self::Resume { name, .. }
             | Self::Run(name)
+            | Self::IfEdition { name, .. }
             | Self::Tick { name, .. } => name,
         }
     }
@@ -312,7 +347,7 @@ impl ScheduleOperation {
             }
             // An encoded number takes at most 10 bytes.
             Self::Tick { ticks, .. } => 10 * ticks.len(),
-            Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
+            Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) | Self::IfEdition { .. } => 0,
         };
         60 + self.name().len() + more
     }
@@ -434,6 +469,10 @@ impl Schedules {
                 let is_current = self.record(name)?.schedule.edition() == *edition;
                 require(is_current || is_on(Bug::ReplacesChangedSchedule), RefusalCode::SCHEDULE_CHANGED, 0)?;
                 self.set(name, (**schedule).clone(), *next, submitter.room, rules)?
+            }
+            ScheduleOperation::IfEdition { name, edition, order } => {
+                require(self.record(name)?.schedule.edition() == *edition, RefusalCode::SCHEDULE_CHANGED, 0)?;
+                return self.execute(&order.operation(name.clone(), None), submitter);
             }
             ScheduleOperation::Set { name, schedule, next } => {
                 self.set(name, ScheduleDefinition::verbatim(schedule), *next, submitter.room, rules)?

@@ -398,3 +398,28 @@ fn a_dead_letter_admits_no_more_tasks_than_a_success() {
     let by_success = admitted(Ok(Bytes::new()));
     assert!(by_success > 0 && by_success == admitted(Err(ActorFailure::Failed(String::new()))), "{by_success}");
 }
+
+#[test]
+fn a_removal_of_another_edition_changes_nothing() {
+    let mut stage = Stage::new();
+    stage.send("a", call("1"));
+    let view = |stage: &Stage| stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a")));
+    let removal = |seen: &ActorView| ActorAction::RemoveEdition { key: "a".into(), edition: seen.edition() };
+    let changes: [fn(&mut Stage); 3] = [
+        |stage| drop(stage.send("a", call("2"))),
+        Stage::work,
+        |stage| {
+            stage.send("a", call("3"));
+            stage.work();
+        },
+    ];
+    for change in changes {
+        let seen = view(&stage);
+        change(&mut stage);
+        let changed = view(&stage);
+        assert_eq!(stage.act(removal(&seen)), Answer::Refused(Refused::Conflict { current: changed.revision() }));
+        assert_eq!(view(&stage), changed);
+    }
+    assert_eq!(stage.act(removal(&view(&stage))), Answer::Ok);
+    assert_eq!(view(&stage).state, None);
+}

@@ -34,6 +34,7 @@ impl Naive {
                 KeyOperation::Put(put) if put.sequence => None,
                 KeyOperation::Put(put) => Some(put.key.clone()),
                 KeyOperation::Delete(delete) => Some(delete.key.clone()),
+                KeyOperation::Update(update) => Some(update.key.clone()),
                 KeyOperation::Get(_) => None,
             }))?;
         }
@@ -110,6 +111,11 @@ impl Naive {
                 Err(Refused::NotFound) => Ok(KeyResult::Deleted(false)),
                 Err(refused) => Err(refused),
             },
+            KeyOperation::Update(update) => {
+                let old = self.expect(&update.key, update.expect)?.ok_or(Refused::NotFound)?;
+                let value = Value { value: update.value.clone(), modified: revision, ..old };
+                Ok(KeyResult::Written(self.store(update.key.clone(), value)))
+            }
         }
     }
 
@@ -129,10 +135,14 @@ impl Naive {
         let created = old.map_or(revision, |value| value.created);
         let expires = put.ttl.map(|ttl| self.time + ttl);
         let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
+        Ok(self.store(key, value))
+    }
+
+    fn store(&mut self, key: String, value: Value) -> String {
         self.content.keys.retain(|(name, _)| *name != key);
         self.content.keys.push((key.clone(), value.clone()));
-        self.told.push(KeyChange { revision, key: key.as_str().into(), what: KeyEvent::Put(value) });
-        Ok(key)
+        self.told.push(KeyChange { revision: value.modified, key: key.as_str().into(), what: KeyEvent::Put(value) });
+        key
     }
 
     fn delete_at(&mut self, delete: &Delete, revision: Revision) -> Result<(), Refused> {

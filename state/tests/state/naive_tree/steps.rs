@@ -83,6 +83,7 @@ impl NaiveTree {
             KeyOperation::Put(put) => self.put(put).map(|()| KeyResult::Written(put.key.clone())),
             KeyOperation::Delete(delete) if !self.is_key(&delete.key) => Ok(KeyResult::Deleted(false)),
             KeyOperation::Delete(delete) => self.delete(&delete.key).map(|()| KeyResult::Deleted(true)),
+            KeyOperation::Update(_) => unreachable!("the tests of the tree draw no updates"),
         }
     }
 

@@ -30,6 +30,7 @@ use self::watch::WatchParameters;
 use super::idempotency::{self, IdempotencyKey};
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
+use crate::http::server::editions::entity_tag_content;
 use crate::http::server::routes::{CustomResponse, HandlerResult, Routes, json, typed};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -233,12 +234,6 @@ fn matches_entity_tag(headers: &HeaderMap, name: HeaderName, revision: Revision)
     values.peek()?;
     let mut tags = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
     Some(tags.any(|tag| entity_tag_content(tag) == "*" || entity_tag_content(tag) == revision.to_string()))
-}
-
-/// Returns the content of a weak or strong entity tag, such as `W/"7"`.
-fn entity_tag_content(tag: &str) -> &str {
-    let tag = tag.trim();
-    tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"')
 }
 
 /// Returns the precondition of a write, from the headers `If-Match` and `If-None-Match`.

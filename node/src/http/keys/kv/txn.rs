@@ -19,7 +19,7 @@ use api::types::{
 };
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use protocol::state::{Condition, Delete, Expect, IdempotentWrite, KeyOperation, KeyResult, Put, Transacted};
+use protocol::state::{Condition, Delete, Expect, IdempotentWrite, KeyOperation, KeyResult, Put, Transacted, Update};
 use protocol::{Fence, Revision};
 use sdk::error::Error;
 
@@ -93,16 +93,23 @@ fn step(step: TransactionStep) -> Result<KeyOperation, Diagnostic> {
         (Some(revision), false) => Expect::Revision(Revision(revision)),
         (Some(_), true) => return Err(malformed("`revision` and `absent` cannot be combined".into())),
     };
-    match (step.get, step.put, step.delete) {
-        (Some(key), None, None) => Ok(KeyOperation::Get(key)),
-        (None, None, Some(key)) => Ok(KeyOperation::Delete(Delete { key, expect })),
-        (None, Some(key), None) => {
+    match (step.get, step.put, step.update, step.delete) {
+        (Some(key), None, None, None) => Ok(KeyOperation::Get(key)),
+        (None, None, None, Some(key)) => Ok(KeyOperation::Delete(Delete { key, expect })),
+        (None, None, Some(_), None) if step.session.is_some() || step.ttl_ms.is_some() || step.seq => {
+            Err(malformed("`update` cannot be combined with `session`, `ttl_ms` or `seq`".into()))
+        }
+        (None, None, Some(key), None) => {
+            let value = decode(step.value.unwrap_or_default(), step.value_encoding.as_ref())?;
+            Ok(KeyOperation::Update(Update { key, value, expect }))
+        }
+        (None, Some(key), None, None) => {
             let value = decode(step.value.unwrap_or_default(), step.value_encoding.as_ref())?;
             let owner = step.session.as_deref().map(sessions::parse).transpose()?;
             let ttl = step.ttl_ms.map(Duration::from_millis);
             Ok(KeyOperation::Put(Put { expect, owner, ttl, sequence: step.seq, ..Put::new(key, value) }))
         }
-        _ => Err(malformed("a step must have exactly one of `get`, `put` and `delete`".into())),
+        _ => Err(malformed("a step must have exactly one of `get`, `put`, `update` and `delete`".into())),
     }
 }
 

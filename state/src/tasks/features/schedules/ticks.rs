@@ -42,8 +42,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AHEAD_MS, LATE_MS, LeaderClock, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules,
-    SkipReason, TickSubmitter, Timing,
+    AHEAD_MS, LATE_MS, LeaderClock, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleOrder, ScheduleRecord,
+    Schedules, SkipReason, TickSubmitter, Timing,
 };
 use crate::calendar::TOLERANCE_MS;
 use crate::migration::Rules;
@@ -250,6 +250,7 @@ impl Schedules {
         let (ScheduleOperation::Define { next, .. }
         | ScheduleOperation::Replace { next, .. }
         | ScheduleOperation::Set { next, .. }
+        | ScheduleOperation::IfEdition { order: ScheduleOrder::Resume(next), .. }
         | ScheduleOperation::Resume { next, .. }) = operation
         else {
             return Ok(());
