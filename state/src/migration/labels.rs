@@ -118,13 +118,11 @@ pub(crate) fn recorded<'a>(
 /// Returns the options that the master sends to a worker together with an attempt.
 ///
 /// A task that was recorded in version 3 has its tenant and its trace in labels, and labels are not sent to the worker.
-/// So they are converted to options here.
+/// So they are converted to options here. The module is left out: it has only served to choose the worker, and a worker
+/// of release 0.11.0 could not decode it.
 pub fn dispatched(task: &LiveTask) -> PackedOptions {
-    if task.spec.has_encoded_labels() {
-        task.options.clone().or(options_in(&task.spec).into())
-    } else {
-        task.options.clone()
-    }
+    let options = task.options.without_module();
+    if task.spec.has_encoded_labels() { options.or(options_in(&task.spec).into()) } else { options }
 }
 
 /// Splits the labels of a task into those that a worker must have and the tenant, which may be empty.

@@ -244,7 +244,8 @@ impl Options {
         if self.is_empty() { 0 } else { PackedOptions::from(self.clone()).size() }
     }
 
-    /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
+    /// Refuses invalid values. [`PackedOptions::check`] has the rules for the options with their own entry, and calls
+    /// this.
     pub(crate) fn check(&self) -> Result<(), Refused> {
         // Refuse the fields of a later release, because replicas that do not know them would diverge.
         self.check_known()?;
@@ -277,7 +278,6 @@ impl Options {
             .chain(&self.from_step)
             .chain(&self.kept_steps)
             .chain(&self.submitter)
-            .chain(&self.module)
             .try_for_each(|name| check_size(name.len(), MAX_KIND))
     }
 }

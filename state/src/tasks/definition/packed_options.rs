@@ -1,8 +1,9 @@
 //! The options of a task as submissions, records and grants encode them.
 //!
 //! [`PackedOptions`] is a list of the options that are set, so a task without options pays nothing for them. The five
-//! oldest options have a variant each. All others share one variant, so a new option needs no new variant. The order of
-//! the list is a part of a record's hash, so a record keeps the list exactly as it was given.
+//! oldest options have a variant each, and so has the module, which most Python tasks have as their only option. All
+//! others share one variant, so a new option needs no new variant. The order of the list is a part of a record's hash,
+//! so a record keeps the list exactly as it was given.
 //!
 //! For example, a task with a tenant and some resources has the list `[Tenant("acme"), Numbered(rest)]`, where `rest`
 //! is an `Options` in which only the resources are set. `From<Options>` packs a list, and `unpack` reverses that.
@@ -38,6 +39,7 @@ enum OptionEntry {
     TraceState(String),
     /// All other options, in the encoding of the macro `numbered!`, which identifies each field by a number.
     Numbered(Box<Options>),
+    Module(String),
 }
 
 impl From<Options> for PackedOptions {
@@ -48,6 +50,7 @@ impl From<Options> for PackedOptions {
             options.attached_to.take().map(OptionEntry::AttachedTo),
             options.replay_of.take().map(OptionEntry::ReplayOf),
             options.trace_state.take().map(OptionEntry::TraceState),
+            options.module.take().map(OptionEntry::Module),
             (!options.is_empty()).then(|| OptionEntry::Numbered(Box::new(options))),
         ];
         Self(entries.into_iter().flatten().collect())
@@ -66,6 +69,7 @@ impl PackedOptions {
                 OptionEntry::AttachedTo(session) => options.attached_to = Some(*session),
                 OptionEntry::ReplayOf(dead) => options.replay_of = Some(*dead),
                 OptionEntry::TraceState(state) => options.trace_state = Some(state.clone()),
+                OptionEntry::Module(module) => options.module = Some(module.clone()),
                 OptionEntry::Numbered(_) => {}
             }
         }
@@ -112,7 +116,17 @@ impl PackedOptions {
 
     /// Returns [`Options::module`] without unpacking the list.
     pub fn module(&self) -> Option<&str> {
-        self.numbered()?.module.as_deref()
+        self.0.iter().find_map(|entry| if let OptionEntry::Module(module) = entry { Some(&**module) } else { None })
+    }
+
+    /// Returns a copy without [`Options::module`].
+    pub(crate) fn without_module(&self) -> Self {
+        Self(self.0.iter().filter(|entry| !matches!(entry, OptionEntry::Module(_))).cloned().collect())
+    }
+
+    /// Returns [`Options::has_chosen_keep`] without unpacking the list.
+    pub(crate) fn has_chosen_keep(&self) -> bool {
+        self.numbered().is_some_and(|options| options.has_chosen_keep)
     }
 
     /// Returns [`Options::job`] without unpacking the list.
@@ -248,7 +262,10 @@ impl PackedOptions {
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         let content = |entry: &OptionEntry| match entry {
-            OptionEntry::Tenant(text) | OptionEntry::Trace(text) | OptionEntry::TraceState(text) => text.len(),
+            OptionEntry::Tenant(text)
+            | OptionEntry::Trace(text)
+            | OptionEntry::TraceState(text)
+            | OptionEntry::Module(text) => text.len(),
             OptionEntry::AttachedTo(_) | OptionEntry::ReplayOf(_) => 0,
             OptionEntry::Numbered(options) => options.fields_size(),
         };
@@ -259,6 +276,7 @@ impl PackedOptions {
     pub(crate) fn since(&self) -> Version {
         let since = |entry: &OptionEntry| match entry {
             OptionEntry::Numbered(options) => options.fields_since(),
+            OptionEntry::Module(_) => Version::V12,
             _ => Version::FLOOR,
         };
         self.0.iter().map(since).fold(Version::FLOOR, Ord::max)
@@ -268,17 +286,19 @@ impl PackedOptions {
     pub(crate) fn check(&self) -> Result<(), Refused> {
         for entry in &self.0 {
             match entry {
-                OptionEntry::Tenant(text) | OptionEntry::Trace(text) => check_size(text.len(), MAX_KIND)?,
+                OptionEntry::Tenant(text) | OptionEntry::Trace(text) | OptionEntry::Module(text) => {
+                    check_size(text.len(), MAX_KIND)?
+                }
                 OptionEntry::TraceState(text) => check_size(text.len(), MAX_TRACE_STATE)?,
                 OptionEntry::AttachedTo(_) | OptionEntry::ReplayOf(_) => {}
                 OptionEntry::Numbered(options) => options.check()?,
             }
         }
         // An option is misplaced if it is inside `Numbered` although it has its own variant. Packing would move it out.
-        let is_misplaced = self.numbered().is_some_and(|rest| Self::from(rest.clone()).numbered() != Some(rest));
-        // `or` keeps only the first entry of each variant, so it changes a list in which a variant is repeated.
-        let has_repeated_variant = || Self::default().or(self.clone()) != *self;
-        if is_misplaced || has_repeated_variant() || self.tenant() == Some("") {
+        // It would also leave out an empty `Numbered`.
+        let is_misplaced = self.numbered().is_some_and(|rest| has_own_variant(rest) || rest.is_empty());
+        let is_repeated = |index: usize| self.0[..index].iter().any(|entry| entry.is_like(&self.0[index]));
+        if is_misplaced || (1..self.0.len()).any(is_repeated) || self.tenant() == Some("") {
             return Err(Refused::Invalid("a task has each option once, and a tenant has a name".into()));
         }
         Ok(())
@@ -287,7 +307,7 @@ impl PackedOptions {
     /// Appends each entry of `other` whose variant this list lacks.
     pub(crate) fn or(mut self, other: Self) -> Self {
         for entry in other.0 {
-            if !self.0.iter().any(|known| discriminant(known) == discriminant(&entry)) {
+            if !self.0.iter().any(|known| known.is_like(&entry)) {
                 self.0.push(entry);
             }
         }
@@ -298,6 +318,20 @@ impl PackedOptions {
     fn numbered(&self) -> Option<&Options> {
         self.0.iter().find_map(|entry| if let OptionEntry::Numbered(options) = entry { Some(&**options) } else { None })
     }
+}
+
+impl OptionEntry {
+    /// Returns true if both entries have the same variant.
+    fn is_like(&self, other: &Self) -> bool {
+        discriminant(self) == discriminant(other)
+    }
+}
+
+/// Returns true if an option is set that has its own variant of [`OptionEntry`].
+fn has_own_variant(Options { tenant, trace, attached_to, replay_of, trace_state, module, .. }: &Options) -> bool {
+    [tenant, trace, trace_state, module].into_iter().any(Option::is_some)
+        || attached_to.is_some()
+        || replay_of.is_some()
 }
 
 /// The size of an entry without its content, including its share of the list, in bytes.

@@ -364,7 +364,7 @@ impl Record {
     /// Returns true unless its submitter has chosen a retention period.
     pub(in crate::tasks) fn has_default_keep(&self) -> bool {
         // A submitter may have chosen exactly the standard period, which only the option `has_chosen_keep` shows.
-        self.spec.keep == STANDARD_KEEP && (self.options.is_empty() || !self.options.unpack().has_chosen_keep)
+        self.spec.keep == STANDARD_KEEP && !self.options.has_chosen_keep()
     }
 
     /// Returns the number and the verdict of the attempt with this fencing token, if it is still stored.

@@ -66,6 +66,21 @@ fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_inpu
 }
 
 #[test]
+fn a_module_has_its_own_entry_which_is_not_sent_to_the_worker() {
+    let options = with_fields!(Options { module: Some("shop".into()), ..Options::new() });
+    assert_eq!(state::wire::encode(&PackedOptions::from(options.clone()), MAX_VALUE).unwrap(), b"\x01\x01\x06\x04shop");
+    assert_eq!(
+        Operation::submit(vec![with_fields!(TaskDefinition { options: options.clone(), ..task().into() })]).since(),
+        Version::V12
+    );
+    let mut world = World::dated();
+    submit(&mut world, task(), 0, options.clone());
+    world.reload();
+    let live = granted(&mut world, TaskId(1));
+    assert_eq!((live.options.unpack(), state::migration::dispatched(&live)), (options, PackedOptions::default()));
+}
+
+#[test]
 fn the_labels_and_once_keys_of_earlier_releases_become_options() {
     let mut world = World::dated();
     let mut spec = TaskSpec { once_key: Some(migration::attached_key("s7", 1)), ..task() };

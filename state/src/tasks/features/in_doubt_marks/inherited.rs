@@ -85,7 +85,7 @@ impl Tasks {
             (spec.delivery == Delivery::AtMostOnce && self.is_inherited(options.parent()?.task))
                 .then_some(InDoubtMark::Start)
         } else {
-            self.in_doubt_mark_of_replay(options.unpack().replay_of?)
+            self.in_doubt_mark_of_replay(options.replay_of()?)
         }
     }
 
