@@ -88,6 +88,11 @@ macro_rules! numbered {
                 self.unknown.clone()$(.with($number, &self.$field))*
             }
 
+            fn field_numbers(&self) -> impl Iterator<Item = u16> {
+                let known: [Option<u16>; _] = [$($crate::numbered::is_set(&self.$field).then_some($number)),*];
+                known.into_iter().flatten().chain(self.unknown.numbers())
+            }
+
             fn fields_size(&self) -> usize {
                 self.unknown.size() $(+ $crate::numbered::field_size(&self.$field))*
             }
@@ -165,9 +170,15 @@ pub(crate) fn set_exactly<T: Serialize + DeserializeOwned + Default + PartialEq>
     is_exact
 }
 
+/// Returns true unless a field has its default value.
+#[inline]
+pub(crate) fn is_set<T: Default + PartialEq>(value: &T) -> bool {
+    *value != T::default()
+}
+
 /// Returns the number of bytes that one field contributes to [`Fields::size`].
 pub(crate) fn field_size<T: Serialize + Default + PartialEq>(value: &T) -> usize {
-    if *value == T::default() { 0 } else { FIELD_BYTES + wire::encoded_len(value) }
+    if is_set(value) { FIELD_BYTES + wire::encoded_len(value) } else { 0 }
 }
 
 /// A record with numbered fields. The methods do not look into nested records.
@@ -178,18 +189,21 @@ pub(crate) trait Numbered {
     /// Encodes the numbered fields that are set.
     fn fields(&self) -> Fields;
 
+    /// Returns the numbers of these fields, without encoding them.
+    fn field_numbers(&self) -> impl Iterator<Item = u16>;
+
     /// Returns the [size](Fields::size) of these fields. It allocates nothing, because each change of a task needs it.
     fn fields_size(&self) -> usize;
 
     /// Returns the first cluster version that has all fields that are set.
     fn fields_since(&self) -> Version {
         let since = |number| Self::version_of(number).unwrap_or(Version::NEWEST.next());
-        self.fields().numbers().map(since).fold(Version::FLOOR, Ord::max)
+        self.field_numbers().map(since).fold(Version::FLOOR, Ord::max)
     }
 
     /// Refuses a field that this build does not know.
     fn check_known(&self) -> Result<(), Refused> {
-        match self.fields().numbers().find(|number| Self::version_of(*number).is_none()) {
+        match self.field_numbers().find(|number| Self::version_of(*number).is_none()) {
             Some(field) => Err(Refusal { field, ..Refusal::new(RefusalCode::UNKNOWN_FIELD) }.into()),
             None => Ok(()),
         }
@@ -205,7 +219,7 @@ impl Fields {
     /// Adds a field, unless it has its default value.
     #[inline]
     pub fn with<T: Serialize + Default + PartialEq>(mut self, number: u16, value: &T) -> Self {
-        if *value != T::default() {
+        if is_set(value) {
             self.insert(number, value);
         }
         self
@@ -234,7 +248,8 @@ impl Fields {
         self.0.iter().map(|(number, bytes)| (*number, &bytes[..]))
     }
 
-    fn numbers(&self) -> impl Iterator<Item = u16> {
+    /// Returns the number of each field.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> {
         self.0.iter().map(|(number, _)| *number)
     }
 }
