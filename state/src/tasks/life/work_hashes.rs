@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::require;
@@ -26,14 +27,21 @@ use crate::{PackedOptions, RefusalCode, Refused, Submission, TaskSpec};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WorkHash(u64);
 
-impl WorkHash {
-    /// Returns the key of a task with the hash of its work. A random key cannot be reused by mistake, and the key of a
-    /// replay names its work, so these two need no hash.
-    fn with_key<'a>(spec: &'a TaskSpec, options: Option<&PackedOptions>) -> Option<(&'a str, Self)> {
-        let needs_hash = |key: &&str| !is_drawn_key(key, &spec.kind) && replayed_task(&spec.kind, Some(*key)).is_none();
-        let key = spec.once_key.as_deref().filter(needs_hash)?;
-        let work = (&spec.kind, options.and_then(PackedOptions::module), &spec.payload);
-        Some((key, Self(fingerprint(Tag::WorkHash, &work))))
+/// The type, the module and the input of a task.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+struct Work<'a>(&'a str, Option<&'a str>, &'a Bytes);
+
+impl<'a> Work<'a> {
+    /// Returns the key of a task with its work. A random key cannot be reused by mistake, and the key of a replay names
+    /// its work, so these two are not tied to any.
+    fn with_key(spec: &'a TaskSpec, options: Option<&'a PackedOptions>) -> Option<(&'a str, Self)> {
+        let is_tied = |key: &&str| !is_drawn_key(key, &spec.kind) && replayed_task(&spec.kind, Some(*key)).is_none();
+        let key = spec.once_key.as_deref().filter(is_tied)?;
+        Some((key, Self(&spec.kind, options.and_then(PackedOptions::module), &spec.payload)))
+    }
+
+    fn hash(self) -> WorkHash {
+        WorkHash(fingerprint(Tag::WorkHash, &self))
     }
 }
 
@@ -45,14 +53,14 @@ impl Tasks {
         }
         let mut in_batch = BTreeMap::new();
         for (index, spec) in (0..).zip(tasks) {
-            let Some((key, hash)) = WorkHash::with_key(spec, options.get(&index)) else { continue };
+            let Some((key, work)) = Work::with_key(spec, options.get(&index)) else { continue };
             let Some(earlier) = self.earlier(spec) else {
-                require(*in_batch.entry(key).or_insert(hash) == hash, RefusalCode::KEY_OF_OTHER_WORK, 0)?;
+                require(*in_batch.entry(key).or_insert(work) == work, RefusalCode::KEY_OF_OTHER_WORK, 0)?;
                 continue;
             };
             // A task has no hash if a signal has started it, or if it is older than this rule. Only its type is known.
             let has_same_kind = || !self.records.contains_key(&earlier) || self.is_of_kind(earlier, &spec.kind);
-            let is_same = self.work_hashes.get(&earlier).map_or_else(has_same_kind, |known| *known == hash);
+            let is_same = self.work_hashes.get(&earlier).map_or_else(has_same_kind, |known| *known == work.hash());
             require(is_same, RefusalCode::KEY_OF_OTHER_WORK, earlier.0)?;
         }
         Ok(())
@@ -61,9 +69,9 @@ impl Tasks {
     /// Stores the hash of a new task.
     pub(super) fn add_work_hash(&mut self, id: TaskId, spec: &TaskSpec, options: &PackedOptions) {
         if self.rules.ties_keys_to_work()
-            && let Some((_, hash)) = WorkHash::with_key(spec, Some(options))
+            && let Some((_, work)) = Work::with_key(spec, Some(options))
         {
-            self.work_hashes.insert(&id, hash);
+            self.work_hashes.insert(&id, work.hash());
         }
     }
 
