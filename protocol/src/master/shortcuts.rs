@@ -11,14 +11,14 @@
 
 use super::ledger::LedgerStage;
 use super::machine::Master;
-use crate::state::{Command, MasterCommand, Outcome, PackedOptions, WaitingTasks};
+use crate::state::{Command, Depth, MasterCommand, Outcome, PackedOptions, WaitingTasks};
 use crate::types::TaskId;
 
 /// Returns true if the entry that records a task may also grant it.
 pub(crate) fn may_grant_early(options: Option<&PackedOptions>, has_plans: bool) -> bool {
     // A plan may keep the task from starting, and a parent determines its nesting depth. Both are known only once the
     // task is recorded. A task with resources could overtake a larger one that waits.
-    !has_plans && options.is_none_or(|it| it.parent().is_none() && it.resources().is_none())
+    !has_plans && options.is_none_or(|it| it.parent().is_none() && it.depth() == Depth::TOP && it.resources().is_none())
 }
 
 /// Returns true if a task may be granted before its worker has a free slot.

@@ -45,11 +45,7 @@ impl EarlyGrants {
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
-            requirements: Requirements {
-                module: options.get(&place).and_then(PackedOptions::module).map(str::to_owned),
-                submitter: options.get(&place).and_then(PackedOptions::submitter).unwrap_or_default().to_owned(),
-                ..Requirements::of(task).for_tenant(options.get(&place).and_then(PackedOptions::tenant))
-            },
+            requirements: Requirements::of(task).with_options(options.get(&place).unwrap_or(&PackedOptions::default())),
             priority: task.priority,
         }));
     }

@@ -73,9 +73,9 @@ impl Operation {
     /// Returns the first cluster version that accepts this operation.
     #[must_use]
     pub fn since(&self) -> Version {
-        let of_hooks = self.hooks_of_tasks().into_iter().map(|hook| hook.task.options.fields_since());
+        let hooks = self.hooks_of_tasks();
+        let tasks = self.definitions().into_iter().chain(hooks.iter().map(|hook| &hook.task));
         let own = match self {
-            Self::SignalWithStart(request) => request.task.options.fields_since(),
             Self::DeclareDefaults(_, defaults) => {
                 defaults.values().map(|choices| choices.fields_since()).fold(Version::FLOOR, Ord::max)
             }
@@ -90,14 +90,9 @@ impl Operation {
             Self::Schedule(ScheduleOperation::IfEdition { .. })
             | Self::Actors(ActorOperation { action: ActorAction::RemoveEdition { .. }, .. }) => Version::V12,
             Self::Job(_, action) => action.since(),
-            Self::Step { action, .. } => action.since(),
-            Self::AddUndo { by, .. } => by.options.fields_since(),
             Self::Schedule(
                 ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
-            ) => {
-                let tasks = schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]);
-                tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since(), Ord::max)
-            }
+            ) => schedule.fields_since(),
             Self::SubmitWith { options, .. } => options.values().map(|it| it.since()).fold(Version::FLOOR, Ord::max),
             Self::Submit(..)
             | Self::Cancel { .. }
@@ -132,10 +127,13 @@ impl Operation {
             | Self::Remedy { .. }
             | Self::SetPrefixQuota { .. }
             | Self::RemoveArchived(..)
+            | Self::SignalWithStart(..)
+            | Self::Step { .. }
+            | Self::AddUndo { .. }
             | Self::Announce(..)
             | Self::Withdraw { .. } => Version::FLOOR,
         };
-        of_hooks.fold(own, Ord::max)
+        tasks.map(|task| task.options.fields_since()).fold(own, Ord::max)
     }
 }
 

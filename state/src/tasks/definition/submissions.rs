@@ -55,7 +55,7 @@ impl Operation {
     }
 
     /// Returns the tasks that an operation other than a submission defines.
-    fn definitions(&self) -> Vec<&TaskDefinition> {
+    pub(crate) fn definitions(&self) -> Vec<&TaskDefinition> {
         fn hooks(settings: &[JobSetting]) -> Vec<&TaskDefinition> {
             settings.iter().filter_map(JobSetting::hook).map(|hook| &hook.task).collect()
         }

@@ -36,7 +36,7 @@ impl Tasks {
             });
         }
 
-        let before = self.permits.limits_of_task(id);
+        let before = self.permits.named_by(id);
         let limits = TaskLimits {
             names: &before.names | &safeguards.limits.names,
             one_per: before.one_per.clone().or_else(|| safeguards.limits.one_per.clone()),

@@ -215,16 +215,19 @@ impl JobRetry {
 }
 
 impl JobAction {
-    /// Returns the first cluster version that has this action.
+    /// Returns the first cluster version that has this action, apart from the options of its tasks.
     pub(crate) fn since(&self) -> Version {
-        let since = match self {
-            Self::Open(new) => new.settings.iter().map(JobSetting::since).chain([new.fields_since()]).max(),
-            Self::Configure(settings) => settings.iter().map(JobSetting::since).max(),
-            Self::Add { tasks, .. } => tasks.iter().map(|task| task.definition.options.fields_since()).max(),
-            Self::Retry(retry) => Some(retry.fields_since()),
-            Self::Deliver(_) | Self::CancelBecause(_) | Self::Close { .. } | Self::Cancel | Self::Remove => None,
-        };
-        since.unwrap_or(Version::FLOOR)
+        match self {
+            Self::Open(new) => new.fields_since(),
+            Self::Retry(retry) => retry.fields_since(),
+            Self::Configure(_)
+            | Self::Add { .. }
+            | Self::Deliver(_)
+            | Self::CancelBecause(_)
+            | Self::Close { .. }
+            | Self::Cancel
+            | Self::Remove => Version::FLOOR,
+        }
     }
 
     /// Returns an upper bound of the encoded size, in bytes.
@@ -242,10 +245,6 @@ impl JobAction {
 }
 
 impl JobSetting {
-    fn since(&self) -> Version {
-        self.hook().map_or(Version::FLOOR, |hook| hook.task.options.fields_since())
-    }
-
     /// Returns the hook that this setting installs, if it does.
     pub fn hook(&self) -> Option<&Hook> {
         if let Self::OnFailure(hook) = self { hook.as_deref() } else { None }

@@ -90,7 +90,7 @@ use self::permit_lines::{LinePosition, PermitLines};
 use self::recall::Recalls;
 pub(in crate::tasks) use self::standby::Contests;
 use self::standby::Standby;
-use super::{Limit, TaskLimits};
+use super::Limit;
 use crate::bounds::LIMIT_BYTES;
 use crate::digest::Sum;
 use crate::image::Item;
@@ -197,14 +197,6 @@ impl Permits {
     /// Returns true if the task names limits.
     pub(in crate::tasks) fn knows(&self, id: TaskId) -> bool {
         self.tasks.contains_key(&id)
-    }
-
-    /// Returns the limits that a task names.
-    pub(in crate::tasks) fn limits_of_task(&self, id: TaskId) -> TaskLimits {
-        self.tasks.get(&id).map_or_else(TaskLimits::default, |task| TaskLimits {
-            names: task.names.iter().map(|name| name.to_string()).collect(),
-            one_per: task.one_per.as_deref().map(str::to_owned),
-        })
     }
 
     /// Returns true if the task waits for its permits, or for the time at which it lines up for them.

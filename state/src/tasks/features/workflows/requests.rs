@@ -23,10 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
 use crate::bounds::{MAX_TEXT, check_size, cut};
-use crate::numbered::Numbered as _;
 use crate::tasks::definition::check_headers;
 use crate::types::{Fence, TaskId};
-use crate::version::Version;
 use crate::wire::MAX_VALUE;
 #[cfg(doc)]
 use crate::{Answer, RefusalCode, StepRecord, bounds::STEP_PAUSE};
@@ -268,12 +266,6 @@ pub struct StepPause {
 }
 
 impl StepAction {
-    /// Returns the first cluster version that has this action.
-    pub(crate) fn since(&self) -> Version {
-        // A task in the action may have an option that needs a later version.
-        self.tasks().iter().map(|task| task.options.fields_since()).fold(Version::FLOOR, Ord::max)
-    }
-
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         60 + match self {
