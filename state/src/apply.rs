@@ -258,6 +258,7 @@ impl State {
         if let Operation::Idempotent(request) = operation {
             return self.execute_once(request, changes);
         }
+        self.tasks.check_named_limits(operation)?;
 
         // The limits here are for the arms about tasks. Primitives, shards, actors and counters compute their own.
         // `room` is the number of bytes that this operation may add.

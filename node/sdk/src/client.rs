@@ -454,26 +454,7 @@ impl Client {
             Box::pin(version::check(self, &work, timeout)).await?;
             timeout = timeout.saturating_sub(began.elapsed());
         }
-        let limits = if let CallWork::Write(operation) = &work { operation.named_limits() } else { Default::default() };
-        for name in limits {
-            let began = tokio::time::Instant::now();
-            Box::pin(self.check_limit(name, timeout)).await?;
-            timeout = timeout.saturating_sub(began.elapsed());
-        }
         self.send(work, timeout).await
-    }
-
-    /// Returns an error unless a limit is set. A task with a misspelled limit would run without any.
-    async fn check_limit(&self, name: String, timeout: Duration) -> Result<(), Error> {
-        let query = CallWork::Read(protocol::state::Query::Limit(name.clone()), Consistency::Linearizable);
-        let views = Vec::<protocol::state::LimitView>::try_from(self.send(query, timeout).await?)?;
-        if views.iter().any(|view| view.limit.is_some()) {
-            return Ok(());
-        }
-        let (shown, word) = (name.escape_debug(), api::text::quoted(&name));
-        Err(Error::Invalid(format!(
-            "there is no limit `{shown}`; set it first, as in `tenure limit set {word} --at-once 1`"
-        )))
     }
 
     /// Sends work whatever the version of the cluster is. A refusal is an error.

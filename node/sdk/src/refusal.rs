@@ -71,6 +71,11 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         RefusalCode::KEY_OF_OTHER_WORK => {
             "two tasks of the batch have the same idempotency key, but another task type or input".into()
         }
+        RefusalCode::UNKNOWN_LIMIT => format!(
+            "there is no limit `{}`; set it first, as in `tenure limit set {} --at-once 1`",
+            refusal.limit.escape_debug(),
+            quoted(&refusal.limit)
+        ),
         RefusalCode::RESULT_LOST => format!("the result of {} is lost", TaskId(*number)),
         RefusalCode::NESTED_PREFIX => {
             format!("`{}` has a quota, and one such prefix cannot begin with another", prefix.escape_debug())

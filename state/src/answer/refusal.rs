@@ -35,6 +35,8 @@ numbered! {
         8 => pub prefix_quota: u64,
         /// The name of a job.
         15 => pub job: String,
+        /// The name of a limit.
+        20, V12 => pub limit: String,
     }
 }
 
@@ -206,6 +208,8 @@ impl RefusalCode {
     pub const KEY_OF_OTHER_WORK: Self = Self(272);
     /// A new task would supersede the dead task with this [`Refusal::number`], which keeps signals for its replay.
     pub const KEY_WITH_SIGNALS: Self = Self(273);
+    /// A task names this [`Refusal::limit`], which is not set.
+    pub const UNKNOWN_LIMIT: Self = Self(274);
 }
 
 impl std::fmt::Display for RefusalCode {

@@ -228,6 +228,8 @@ rules! {
         ties_keys_to_work,
         /// A new task with the key of a dead task superseded it, even if that task had signals for its replay.
         protects_signals_of_dead_tasks,
+        /// A task could name a limit that was not set.
+        refuses_unknown_limits,
         /// The modules in an offer counted as ordinary labels.
         has_modules,
         /// A task did not remember that its process had crashed.

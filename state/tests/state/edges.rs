@@ -83,6 +83,13 @@ fn prepared() -> World {
     let (timing, limits) = (Timing::Every(Duration::from_secs(1)), TaskLimits::default());
     let schedule = Box::new(Schedule { timing, task, overlap: Overlap::Queue, missed: Missed::All, limits });
     world.client(Operation::Schedule(ScheduleOperation::Set { name: "a".into(), schedule, next: UnixTime(0) }));
+    // A task can name only the limits that are set. These are the valid names that `Edges::limits` draws.
+    for width in [1, MAX_KIND - 1, MAX_KIND] {
+        for place in 0..MAX_TASK_LIMITS {
+            let (name, limit) = (format!("{place:width$}"), Limit { at_once: Some(1_000), rate: None });
+            assert_eq!(world.client(Operation::Limit(LimitOperation::Set { name, limit })), Answer::Ok);
+        }
+    }
     world
 }
 

@@ -42,6 +42,10 @@ fn set(world: &mut World, name: &str, limit: Limit) {
     assert_eq!(world.client(Operation::Limit(set)), Answer::Ok);
 }
 
+fn remove(world: &mut World, name: &str) {
+    assert_eq!(world.client(Operation::Limit(LimitOperation::Remove(name.into()))), Answer::Ok);
+}
+
 fn at_once(count: u32) -> Limit {
     Limit { at_once: Some(count), rate: None }
 }
@@ -164,10 +168,12 @@ fn a_paused_kind_leaves_its_permits_to_others() {
 #[test]
 fn a_pause_of_very_many_tasks_takes_several_steps() {
     let mut world = served();
-    let plan = TaskPlan { limits: limits(&["unset"], None), ..TaskPlan::default() };
+    set(&mut world, "removed", at_once(1));
+    let plan = TaskPlan { limits: limits(&["removed"], None), ..TaskPlan::default() };
     let count: usize = 600;
     let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
     world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", ""); count], plans });
+    remove(&mut world, "removed");
     let settle = |world: &mut World| {
         (0..4).for_each(|_| drop(world.expire()));
         ready(world).len()
@@ -237,7 +243,9 @@ fn a_rate_counts_starts_and_not_permits() {
 #[test]
 fn a_limit_counts_from_the_moment_it_is_set_and_stops_nothing() {
     let mut world = served();
+    set(&mut world, "ceph", at_once(2));
     let [one, two] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
+    remove(&mut world, "ceph");
     assert_eq!((ready(&world), view(&world, "ceph").limit), ([one, two].into(), None));
     world.assign(one, 1);
     set(&mut world, "ceph", at_once(1));
@@ -245,7 +253,7 @@ fn a_limit_counts_from_the_moment_it_is_set_and_stops_nothing() {
     assert_eq!(ready(&world), [two].into(), "it has its permit already");
     world.client(Operation::Cancel { task: two, reason: String::new() });
     assert_eq!(ready(&world), BTreeSet::new());
-    assert_eq!(world.client(Operation::Limit(LimitOperation::Remove("ceph".into()))), Answer::Ok);
+    remove(&mut world, "ceph");
     assert_eq!(ready(&world), [three].into());
     let again = world.client(Operation::Limit(LimitOperation::Remove("ceph".into())));
     assert_eq!(again, Answer::Refused(Refused::NotFound));
@@ -268,7 +276,9 @@ fn a_task_lines_up_when_its_plan_is_fulfilled() {
 #[test]
 fn a_dead_task_keeps_the_names_of_its_limits_for_a_replay() {
     let mut world = served();
+    set(&mut world, "ceph", at_once(2));
     let [dead, success] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
+    remove(&mut world, "ceph");
     for (task, outcome) in [(dead, failed("no", false)), (success, done("out"))] {
         let fence = world.assign(task, 1);
         world.finish(task, fence, outcome);
@@ -287,6 +297,7 @@ fn limits_that_make_no_sense_are_refused() {
         assert!(matches!(world.client(Operation::Limit(set)), Answer::Refused(Refused::Invalid(_))), "{limit:?}");
     }
     let many: Vec<String> = (0..=bounds::MAX_TASK_LIMITS).map(|number| number.to_string()).collect();
+    many.iter().for_each(|name| set(&mut world, name, at_once(1)));
     let long = "x".repeat(bounds::MAX_KIND + 1);
     for names in [many.iter().map(String::as_str).collect(), vec![""], vec![long.as_str()]] {
         let plan = TaskPlan { limits: limits(&names, None), ..TaskPlan::default() };
@@ -366,13 +377,15 @@ impl Run {
 
     fn submit(&mut self) {
         let names: Vec<&str> =
-            AT_ONCE.iter().map(|(name, _)| *name).filter(|_| self.chance.one_in(2)).chain(["unset"]).collect();
+            AT_ONCE.iter().map(|(name, _)| *name).filter(|_| self.chance.one_in(2)).chain(["removed"]).collect();
         let one_per = self.chance.one_in(2).then(|| ["x", "y"][self.chance.below(2)]);
         let limits = limits(&names, one_per);
         let start = self.chance.one_in(5).then_some(When::In(SECOND));
         let kind = ["a", "b"][self.chance.below(2)];
         let spec = TaskSpec { priority: self.chance.below(3) as i32, ..TaskSpec::new(kind, "") };
+        set(&mut self.world, "removed", at_once(1));
         let task = submit(&mut self.world, spec, TaskPlan { start, limits: limits.clone(), ..TaskPlan::default() });
+        remove(&mut self.world, "removed");
         self.tasks.insert(task, limits);
     }
 

@@ -18,8 +18,11 @@ impl BareState {
         let task = || TaskId(words.plain[2][1..].parse().expect("a task"));
         match words.plain[1] {
             "submit" => self.submit_calls(words),
+            "limit" if words.plain.contains(&"removed") => {
+                self.request(Operation::Limit(LimitOperation::Remove(words.plain[2].to_owned())));
+            }
             "limit" => {
-                let limit = Limit { at_once: Some(1), rate: None };
+                let limit = Limit { at_once: Some(words.number("at-once", 1) as u32), rate: None };
                 self.request(Operation::Limit(LimitOperation::Set { name: words.plain[2].to_owned(), limit }));
             }
             "declare" => {
@@ -62,6 +65,7 @@ impl BareState {
                 tasks.iter().map(|it| format!("{} {}", it.task, if it.fresh { "is new" } else { "exists" })),
             )
             .join(", "),
+            Answer::Refused(Refused::Coded(why)) if !why.limit.is_empty() => format!("refused: no limit {}", why.limit),
             Answer::Refused(Refused::Coded(why)) => format!("refused: code {}, task {}", why.code, why.number),
             other => panic!("{other:?}"),
         };

@@ -116,6 +116,11 @@ impl World {
 }
 
 impl Orders {
+    /// Returns true if a limit is set, so that new tasks may name it.
+    pub fn has_limit(&self, name: &str) -> bool {
+        self.limits.contains_key(name)
+    }
+
     /// Returns the operations that end all pauses.
     fn to_resume(&self) -> Vec<PauseOperation> {
         let kinds = self.kinds.keys().cloned().map(PauseOperation::ResumeKind);
@@ -202,6 +207,18 @@ impl Oracle {
             );
             if *answer == Answer::Ok && !is_repeated {
                 self.orders.adopt(operation);
+            }
+            if let (Some(submission), Answer::Submitted(tasks)) = (operation.submission(), answer)
+                && self.state.rules().refuses_unknown_limits()
+                && !is_repeated
+                && tasks.iter().any(|task| task.fresh)
+                && let Some(name) = submission
+                    .plans
+                    .values()
+                    .flat_map(|plan| &plan.limits.names)
+                    .find(|name| !self.orders.has_limit(name))
+            {
+                return Err(format!("D63 a task was recorded with the limit {name}, which is not set"));
             }
         }
         if let Command::Master(MasterCommand::PassOver { task }) = command

@@ -97,7 +97,7 @@ impl World {
         match drawn {
             _ if is_full => None,
             15..60 if drawn < 20 => Some(history.survivor(who, dice)),
-            15..60 => Some(history.planned(who, date, dice)),
+            15..60 => Some(history.planned(who, date, &check.oracle, dice)),
             60..70 => Some(history.cut_off(who, dice)),
             70..76 => history.steer(who, date, &check.oracle, dice),
             76..82 => history.change_setting(who, date, &check.oracle, dice),
@@ -133,7 +133,7 @@ impl World {
 
 impl History {
     /// Draws a submission of tasks with plans.
-    fn planned(&mut self, who: (usize, u64), date: UnixTime, dice: &mut Dice) -> Call {
+    fn planned(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Call {
         let call = self.number();
         let (mut specs, mut plans) = (Vec::new(), BTreeMap::new());
         for place in 0..dice.between(1, 3) {
@@ -155,7 +155,9 @@ impl History {
             let count = if self.acknowledged.is_empty() { 0 } else { dice.between(0, 2) };
             let after = (0..count).map(|_| self.recent(dice)).collect();
             let any_end = dice.happens(700);
-            let names = LIMITS.into_iter().filter(|_| dice.happens(200)).map(str::to_owned).collect();
+            // A limit that is not set gets the whole submission refused, so few calls name one.
+            let may_name = |name: &&str| oracle.orders.has_limit(name) || call.is_multiple_of(8);
+            let names = LIMITS.into_iter().filter(|_| dice.happens(200)).filter(may_name).map(str::to_owned).collect();
             let one_per = dice.happens(200).then(|| format!("key {}", dice.between(0, 2)));
             let limits = TaskLimits { names, one_per };
             plans.insert(place as u32, TaskPlan { start, deadline, after, any_end, limits });

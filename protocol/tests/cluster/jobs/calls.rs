@@ -10,7 +10,7 @@ use protocol::state::{
 };
 use protocol::version::Version;
 
-use crate::calls::orders::LIMITS;
+use crate::calls::orders::{LIMITS, Orders};
 use crate::host::KINDS;
 use crate::options::Options;
 use crate::world::World;
@@ -35,7 +35,7 @@ impl World {
         let job = JobRef::new(dice.pick(&["a", "b"]), None);
         let action = match JobView::try_from(self.check.oracle.state.query(&Query::Jobs(JobQuery::Job(job.clone())))) {
             Ok(view) if is_steering => JobAction::Configure(vec![draw_steering(&view, dice)]),
-            Ok(view) => draw_action(&view, is_full, dice),
+            Ok(view) => draw_action(&view, is_full, &self.check.oracle.orders, dice),
             Err(_) => {
                 let mut new = NewJob::new();
                 new.settings = vec![hook(), draw_setting(dice)];
@@ -51,14 +51,17 @@ pub fn hook() -> JobSetting {
     JobSetting::OnFailure(Some(Box::new(TaskDefinition::from(TaskSpec::new(KINDS[0], "")).into())))
 }
 
-fn draw_action(job: &JobView, is_full: bool, dice: &mut Dice) -> JobAction {
+fn draw_action(job: &JobView, is_full: bool, orders: &Orders, dice: &mut Dice) -> JobAction {
     let total = job.counts.total();
     match dice.between(0, 99) {
         0..30 if job.ended.is_some() => JobAction::Remove,
         0..45 if !is_full && total < 12 => {
             // Some parts repeat members, and some leave a gap.
             let first = dice.between(total.saturating_sub(2), total + 2);
-            JobAction::Add { first, tasks: (first..first + 6).map(|number| member(job.id.0 + number)).collect() }
+            JobAction::Add {
+                first,
+                tasks: (first..first + 6).map(|number| member(job.id.0 + number, orders)).collect(),
+            }
         }
         45..60 if !is_full => {
             let mut retry = JobRetry::new(job.kinds.clone());
@@ -90,8 +93,8 @@ fn draw_steering(job: &JobView, dice: &mut Dice) -> JobSetting {
     }
 }
 
-/// Returns the same task for the same seed. It has no input, because the oracle expects each input to be recorded once.
-fn member(seed: u64) -> JobTask {
+/// Returns the same work for the same seed. It has no input, because the oracle expects each input to be recorded once.
+fn member(seed: u64, orders: &Orders) -> JobTask {
     let dice = &mut Dice(seed);
     let (delivery, retries) = dice.pick(&[(Delivery::AtMostOnce, 0), (Delivery::AtLeastOnce, 1)]);
     let (timeout, backoff) = (Duration::from_secs(1), Duration::from_millis(10));
@@ -100,6 +103,7 @@ fn member(seed: u64) -> JobTask {
     // Tasks outside of jobs use the same limits and keys. Slow tasks that pass one by one would not end in time.
     if KINDS[..2].contains(&task.spec.kind.as_str()) {
         task.plan.limits.names = LIMITS.into_iter().filter(|_| dice.happens(500)).map(str::to_owned).collect();
+        task.plan.limits.names.retain(|name| orders.has_limit(name));
         task.plan.limits.one_per = dice.happens(200).then(|| format!("key {}", dice.between(0, 2)));
     }
     JobTask::new(task, "")

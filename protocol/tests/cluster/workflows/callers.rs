@@ -8,7 +8,7 @@ use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{Operation, Remedy, Replay, ReplayChoice, SignalWithStart, StepAction, TaskStage, When};
 
 use super::laws::records;
-use super::programs::{Action, KIND, Program, SIGNALS, draw_workflow, set_limit};
+use super::programs::{Action, KIND, LIMIT, Program, SIGNALS, draw_workflow, set_limit};
 use crate::checks::hooks::details;
 use crate::jobs::laws::definition;
 use crate::world::World;
@@ -22,6 +22,8 @@ impl World {
         }
         let has_room = self.laws().open.len() < OPEN_MAX;
         let operation = match self.dice.between(0, 129) {
+            // Workflows and their children name the limit, so it is set first, to a value that holds up none of them.
+            _ if !self.check.oracle.orders.has_limit(LIMIT) => Some(set_limit(1_000)),
             0..30 if has_room => Some(self.draw_root()),
             30..35 | 120..130 if has_room => Some(self.draw_signal_with_start()),
             35..55 if has_room => self.draw_replay(),

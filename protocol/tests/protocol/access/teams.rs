@@ -224,7 +224,11 @@ fn conditions_reveal_neither_other_names_nor_inputs() {
 fn the_limits_of_others_are_hidden_in_an_own_task() {
     let limits = TaskLimits { names: ["b/bank".to_owned()].into(), one_per: Some("b/customer".into()) };
     let plans = (0..2).map(|place| (place, TaskPlan { limits: limits.clone(), ..TaskPlan::default() })).collect();
-    let state = state_after([Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a/x", ""); 2], plans }]);
+    let set = LimitOperation::Set { name: "b/bank".into(), limit: Limit { at_once: Some(9), rate: None } };
+    let state = state_after([
+        Operation::Limit(set),
+        Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a/x", ""); 2], plans },
+    ]);
     let query = Query::Details(vec![TaskId(2)], protocol::state::TaskPart::View);
     assert!(format!("{:?}", read(&state, &team(""), query.clone())).contains("b/customer"));
     let shown = format!("{:?}", read(&state, &team("a/"), query));

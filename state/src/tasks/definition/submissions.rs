@@ -1,7 +1,7 @@
 //! The three variants of a submission: `Submit` has only the tasks' specs, `SubmitPlanned` adds their plans, and
 //! `SubmitWith` adds options. This file also finds the tasks that other operations define.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::{Hook, JobAction, JobSetting, Operation, ScheduleOperation, Submission, TaskDefinition, TaskPlan};
 
@@ -38,13 +38,12 @@ impl Operation {
         }
     }
 
-    /// Returns the names of the limits of all tasks that the operation defines, including their hooks.
-    #[must_use]
-    pub fn named_limits(&self) -> BTreeSet<String> {
+    /// Returns the first wanted name among the limits of all tasks that the operation defines, including their hooks.
+    pub(in crate::tasks) fn find_limit(&self, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
         let hooks = self.hooks_of_tasks();
         let defined = self.definitions().into_iter().chain(hooks.iter().map(|hook| &hook.task)).map(|task| &task.plan);
         let submitted = self.submission().unwrap_or(Submission::NONE).plans.values();
-        defined.chain(submitted).flat_map(|plan| plan.limits.names.iter().cloned()).collect()
+        defined.chain(submitted).flat_map(|plan| &plan.limits.names).find(|name| is_wanted(name)).cloned()
     }
 
     /// Returns the failure hooks among the options of the operation's tasks.

@@ -75,6 +75,7 @@ fn members_that_wait_for_a_limit_or_a_key_take_no_place_in_their_job() {
     with_key.limits.one_per = Some("k".into());
     for plan in [under(&["one"]), with_key] {
         let mut world = limited();
+        world.allow("free", 100);
         world.start_job(at_most(2), vec![plan.clone(), plan.clone(), plan, under(&["free"])]);
         assert_eq!(world.with_permits(), [1, 4]);
     }
@@ -90,6 +91,7 @@ fn any_job_under_limits_ends_and_takes_no_permits_beyond_its_room() {
     };
     for seed in 0..sized(8, 30) {
         let (mut world, mut dice, mut running) = (limited(), Dice(seed), Vec::<(TaskId, Fence)>::new());
+        world.allow("free", 100);
         world.start_job(at_most(1), (0..12).map(|_| draw(&mut dice)).collect());
         for _ in 0..6 {
             world.submit_with(TaskSpec { priority: dice.below(3) as i32 - 1, ..task() }, draw(&mut dice));

@@ -144,12 +144,29 @@ fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
     let fence = world.assign(TaskId(1), 1);
     let (mut keyed, mut limited) = (TaskPlan::default(), TaskPlan::default());
     keyed.limits.one_per = Some("key".into());
-    limited.limits.names.insert("not set yet".into());
+    limited.limits.names.insert("db".into());
+    world.allow("db", 1);
     for operation in [keyed, limited].into_iter().flat_map(|plan| carriers(surviving(1), plan, fence)) {
         assert_eq!(world.client(operation), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
     }
     let [.., undo] = carriers(Options::new(), TaskPlan::default(), fence);
     assert_eq!(world.client(undo), refused(RefusalCode::UNDONE_SURVIVOR));
+}
+
+#[test]
+fn no_operation_defines_a_task_with_an_unknown_limit() {
+    let mut world = World::dated();
+    let (_, fence) = world.begin(TaskPlan::default());
+    let mut plan = TaskPlan::default();
+    plan.limits.names.insert("bnak".into());
+    let limited = TaskDefinition::new(task(), plan.clone());
+    let hooked = with_fields!(Options { on_failure: Some(limited.clone().into()), ..Options::new() });
+    let member = JobAction::Add { first: 1, tasks: vec![JobTask::new(limited, "")] };
+    let operations = [carriers(Options::new(), plan, fence), carriers(hooked, TaskPlan::default(), fence)];
+    let refusal = with_fields!(Refusal { limit: "bnak".into(), ..Refusal::new(RefusalCode::UNKNOWN_LIMIT) });
+    for operation in operations.into_iter().flatten().chain([Operation::Job(JobRef::new("j", None), member)]) {
+        assert_eq!(world.client(operation), Answer::Refused(refusal.clone().into()));
+    }
 }
 
 #[test]

@@ -19,10 +19,10 @@
 
 use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
-use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_PER_COMMAND, MAX_KIND, MAX_TASK_LIMITS, full};
+use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_PER_COMMAND, MAX_KIND, MAX_TASK_LIMITS, cut, full};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, NodeId, Revision, TaskId};
-use crate::{ClusterChange, Refused, Requirements, Step, TaskStage, WorkerOffer};
+use crate::{ClusterChange, Operation, Refusal, RefusalCode, Refused, Requirements, Step, TaskStage, WorkerOffer};
 
 impl Tasks {
     /// Sets or removes a limit. `room` is the number of bytes that may be added.
@@ -42,6 +42,20 @@ impl Tasks {
             }
         }
         Ok(())
+    }
+
+    /// Refuses an operation that defines a task with a limit that is not set (D63 in `docs/internals/rules.md`). A task
+    /// with a misspelled limit would run without any.
+    pub(crate) fn check_named_limits(&self, operation: &Operation) -> Result<(), Refused> {
+        // A repeated submission returns its tasks, even if their limit has been removed since.
+        let is_repeated = || operation.submission().is_some_and(|it| !it.tasks.iter().any(|spec| self.is_fresh(spec)));
+        match operation.find_limit(|name| self.permits.limit(name).is_none()) {
+            Some(name) if self.rules.refuses_unknown_limits() && !is_repeated() => {
+                let limit = cut(&name, MAX_KIND).to_owned();
+                Err(Refusal { limit, ..Refusal::new(RefusalCode::UNKNOWN_LIMIT) }.into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns a page of limits after this name, in the order of their names.

@@ -39,7 +39,7 @@ pub struct Rate {
 /// The limits that a task names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TaskLimits {
-    /// The names of limits. Clients refuse a name that is not set, and the name of a removed limit has no effect.
+    /// The names of limits. A name that is not set is refused, and the name of a removed limit has no effect.
     pub names: BTreeSet<String>,
     /// A key, such as the id of a customer. Of all tasks with the same key, one runs at a time.
     pub one_per: Option<String>,
