@@ -314,11 +314,17 @@ fn no_limit_is_exceeded_and_no_task_is_forgotten() {
     }
 }
 
-/// A state with random tasks under limits, and a simple model of what runs.
+/// A state with random tasks under limits, modules and safeguards, and a simple model of what runs.
 struct Run {
     world: World,
     chance: Chance,
     tasks: BTreeMap<TaskId, TaskLimits>,
+    /// The session of a second worker, which has the kind `a` from the module `other`.
+    other: SessionId,
+    /// The modules that tasks name. No worker has the module `gone`.
+    modules: BTreeMap<TaskId, &'static str>,
+    /// The tasks of the kind `c` that have not got the safeguards of its worker yet.
+    unguarded: BTreeSet<TaskId>,
     /// The tasks that run, with their fencing tokens.
     running: BTreeMap<TaskId, Fence>,
     /// The end of the present window of `rate`, and the starts in it.
@@ -329,15 +335,43 @@ struct Run {
 /// `rate`.
 const AT_ONCE: [(&str, usize); 3] = [("one", 1), ("two", 2), ("rate", 3)];
 
+/// Opens the session of a worker that has the kind `a` from this module.
+fn with_module(world: &mut World, node: u64, kinds: &[&str], module: &str) -> SessionId {
+    let (kinds, modules) =
+        (kinds.iter().map(|kind| (*kind).to_owned()).collect(), [("a".into(), module.into())].into());
+    let offer = Box::new(WorkerOffer { slots: 4, kinds, modules, ..newest_offer().into() });
+    let (node, incarnation, ttl) = (NodeId(node), Incarnation(1), 600 * SECOND);
+    world.master(MasterCommand::OpenNode { node, incarnation, offer, ttl }).try_into().unwrap()
+}
+
 impl Run {
+    fn pass(&mut self, span: Duration) {
+        self.world.apply(Command::Renew { sessions: vec![self.other] });
+        pass(&mut self.world, span);
+    }
+
     fn new(seed: u64) -> Self {
-        let mut world = served();
+        let mut world = World::new();
+        world.worker = with_module(&mut world, 1, &["a", "b", "c"], "shop");
+        let other = with_module(&mut world, 2, &["a"], "other");
+        let mut choices = PolicyChoices::new();
+        choices.safeguards = Some(Box::new(Safeguards { is_at_most_once: true, limits: limits(&["two"], Some("y")) }));
+        assert_eq!(world.client(Operation::DeclareDefaults(NodeId(1), [("c".to_owned(), choices)].into())), Answer::Ok);
         for (name, count) in AT_ONCE {
             let rate = (name == "rate").then_some(Rate { starts: 4, per: 10 * SECOND });
             set(&mut world, name, Limit { at_once: Some(count as u32), rate });
         }
-        let (tasks, running) = (BTreeMap::new(), BTreeMap::new());
-        Self { world, chance: Chance::new(seed), tasks, running, window: (ClusterTime(0), 0) }
+        let (tasks, modules, unguarded, running) = Default::default();
+        Self {
+            world,
+            chance: Chance::new(seed),
+            tasks,
+            other,
+            modules,
+            unguarded,
+            running,
+            window: (ClusterTime(0), 0),
+        }
     }
 
     fn step(&mut self) {
@@ -363,7 +397,7 @@ impl Run {
             }
             _ => {
                 let span = Duration::from_millis([0, 100, 1_000, 2_500][self.chance.below(4)]);
-                pass(&mut self.world, span);
+                self.pass(span);
             }
         }
         if self.chance.one_in(15) {
@@ -381,10 +415,15 @@ impl Run {
         let one_per = self.chance.one_in(2).then(|| ["x", "y"][self.chance.below(2)]);
         let limits = limits(&names, one_per);
         let start = self.chance.one_in(5).then_some(When::In(SECOND));
-        let kind = ["a", "b"][self.chance.below(2)];
+        let kind = ["a", "b", "c"][self.chance.below(3)];
         let spec = TaskSpec { priority: self.chance.below(3) as i32, ..TaskSpec::new(kind, "") };
         set(&mut self.world, "removed", at_once(1));
-        let task = submit(&mut self.world, spec, TaskPlan { start, limits: limits.clone(), ..TaskPlan::default() });
+        let module = [None, Some("shop"), Some("other"), Some("gone")][self.chance.below(4)].filter(|_| kind == "a");
+        let mut task = TaskDefinition::new(spec, TaskPlan { start, limits: limits.clone(), ..TaskPlan::default() });
+        task.options.module = module.map(str::to_owned);
+        let task = Vec::<Submitted>::try_from(self.world.client(Operation::submit(vec![task]))).unwrap()[0].task;
+        self.modules.extend(module.map(|module| (task, module)));
+        self.unguarded.extend((kind == "c").then_some(task));
         remove(&mut self.world, "removed");
         self.tasks.insert(task, limits);
     }
@@ -400,7 +439,27 @@ impl Run {
         let ready: Vec<TaskId> = ready(&self.world).into_iter().collect();
         let Some(task) = self.chance.pick(&ready) else { return };
         let number = self.world.view(task).attempts + 1;
-        let fence = self.world.assign(task, number);
+        let (fit, unfit) = match self.modules.get(&task) {
+            Some(&"gone") => panic!("{task} has permits, and no worker"),
+            Some(&"other") => (self.other, Some(self.world.worker)),
+            Some(_) => (self.world.worker, Some(self.other)),
+            None => (self.world.worker, None),
+        };
+        if let Some(unfit) = unfit {
+            assert!(matches!(self.world.assign_raw(task, number, unfit), Answer::Refused(Refused::Conflict { .. })));
+        }
+        let answer = self.world.assign_raw(task, number, fit);
+        if self.unguarded.remove(&task) {
+            // The task lines up again, with the safeguards.
+            assert!(matches!(answer, Answer::Refused(Refused::Conflict { .. })), "{answer:?}");
+            let limits = self.tasks.get_mut(&task).unwrap();
+            limits.names.insert("two".into());
+            limits.one_per.get_or_insert_with(|| "y".into());
+            let TaskDefinition { spec, plan, .. } = self.world.details(task).definition;
+            assert_eq!((spec.delivery, &plan.limits), (Delivery::AtMostOnce, &*limits));
+            return;
+        }
+        let Some(TaskState::Assigned { fence, .. }) = self.world.state.task_state(task) else { panic!("{answer:?}") };
         self.running.insert(task, fence);
         for (name, most) in AT_ONCE {
             let count = self.running.keys().filter(|task| self.tasks[*task].names.contains(name)).count();
@@ -429,13 +488,13 @@ impl Run {
             if let Some((&task, &fence)) = self.running.first_key_value() {
                 self.end(task, fence, done("out"));
             } else if ready(&self.world).is_empty() {
-                pass(&mut self.world, 2 * SECOND);
+                self.pass(2 * SECOND);
             } else {
                 self.assign();
             }
         }
-        let left: Vec<TaskId> =
-            self.tasks.keys().copied().filter(|task| !self.world.view(*task).state.is_final()).collect();
+        let served = self.tasks.keys().copied().filter(|task| self.modules.get(task) != Some(&"gone"));
+        let left: Vec<TaskId> = served.filter(|task| !self.world.view(*task).state.is_final()).collect();
         assert!(left.is_empty(), "these tasks were forgotten: {left:?}");
     }
 }
