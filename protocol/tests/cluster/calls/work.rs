@@ -50,6 +50,8 @@ pub struct History {
     pub(crate) frontier: Revision,
     /// Tasks whose submission was acknowledged.
     pub acknowledged: Vec<TaskId>,
+    /// The idempotency keys that are tied to their work, by the tokens of their tasks.
+    chosen_keys: BTreeMap<u64, String>,
     /// The calls about rights.
     pub(crate) claims: Claims,
     /// The tokens of writes that were certainly not done.
@@ -136,6 +138,7 @@ impl History {
             told_changes: 0,
             frontier: Revision(0),
             acknowledged: Vec::new(),
+            chosen_keys: BTreeMap::new(),
             claims: Claims::default(),
             undone: Vec::new(),
             witness: Witness::default(),
@@ -274,6 +277,8 @@ impl History {
                 | Operation::SubmitWith { tasks: specs, .. },
             ) => {
                 let is_once = specs.iter().any(|spec| spec.once_key.is_some());
+                self.chosen_keys
+                    .extend(specs.iter().filter_map(|spec| Some((token(&spec.payload), spec.once_key.clone()?))));
                 let tokens = specs.iter().map(|spec| token(&spec.payload)).collect();
                 Kind::Submit { tokens, deliveries: specs.iter().map(|spec| spec.delivery).collect(), is_once }
             }
@@ -385,12 +390,6 @@ impl History {
             }
         };
         self.answered += 1;
-        if let (Kind::Submit { is_once: true, .. }, Answer::Refused(Refused::Coded(refusal))) = (&kind, answer)
-            && refusal.code == RefusalCode::KEY_OF_OTHER_WORK
-        {
-            self.is_undone(&kind);
-            return Ok(());
-        }
         if begin >= self.timed_from && matches!(kind, Kind::Put { .. }) {
             self.slowest = self.slowest.max(end - begin);
         }
@@ -411,6 +410,11 @@ impl History {
                     }
                 }
                 Ok(())
+            }
+            (Kind::Submit { tokens, .. }, Answer::Refused(Refused::Coded(refusal)))
+                if refusal.code == RefusalCode::KEY_OF_OTHER_WORK =>
+            {
+                self.judge_conflict(tokens, TaskId(refusal.number), oracle)
             }
             (Kind::Look { task, is_awaited: false }, Answer::Task(view)) if view.id == task => Ok(()),
             (Kind::Cancel(task) | Kind::Look { task, .. }, Answer::Task(view)) => {
@@ -495,6 +499,21 @@ impl History {
         }
     }
 
+    /// Checks that a submission was refused for a chosen key that `first` has, or that occurs twice in the batch (D60).
+    fn judge_conflict(&mut self, tokens: Vec<u64>, first: TaskId, oracle: &Oracle) -> Verdict {
+        let keys = Vec::from_iter(tokens.iter().filter_map(|token| self.chosen_keys.get(token)));
+        let has_conflict = if first == TaskId(0) {
+            BTreeSet::from_iter(&keys).len() < keys.len()
+        } else {
+            self.chosen_keys.iter().any(|(token, key)| keys.contains(&key) && oracle.tokens.get(token) == Some(&first))
+        };
+        if !has_conflict {
+            return Err(format!("D60 a submission with the chosen keys {keys:?} was refused because of {first}"));
+        }
+        self.undone.extend(tokens);
+        Ok(())
+    }
+
     /// Checks that the log has no call that was reported as certainly not done (D9, F30).
     pub fn certainly_not_done_is_not_done(&self, oracle: &Oracle) -> Verdict {
         let is_done = |token: &&u64| oracle.book.written.contains_key(token) || oracle.tokens.contains_key(token);
@@ -525,6 +544,7 @@ impl History {
                 // Every task has its own input. So a chosen key ends in a conflict, and a random one in a duplicate.
                 let number = dice.between(0, 30);
                 let key = if number < 5 { format!("once-{number}") } else { format!("{kind}#auto-{number:032x}") };
+                self.chosen_keys.extend((number < 5).then(|| (token(&spec.payload), key.clone())));
                 spec.once_key = Some(key);
             }
             tokens.push(token(&spec.payload));
