@@ -214,8 +214,7 @@ impl<T> Submit<T> {
     /// differs. The key stays in effect until an hour after the task has finished, or for the retention period that you
     /// set with [`keep`](Self::keep).
     ///
-    /// Idempotency keys are global, not per task type. If the key belongs to a task of a different type,
-    /// [`Handle::result`] returns an error.
+    /// All task types share their keys, so begin a key with its purpose, as in `charge-7` and `ship-7`.
     pub fn key(self, key: impl Into<String>) -> Self {
         self.with(|task| task.spec.once_key = Some(key.into()))
     }
