@@ -12,15 +12,17 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use protocol::SessionId;
-use protocol::client::{CALLS_MAX, CallError, CallWork, Client as Machine, Input, SessionLoss, Validity};
+use protocol::client::{CALLS_MAX, CallError, CallWork, Client as Machine, Consistency, Input, SessionLoss, Validity};
 use protocol::effects::Event;
-use protocol::state::{Answer, ClientEnd, OpenSession, Operation};
+use protocol::state::{Answer, ClientEnd, ClientProcess, OpenSession, Operation, Query};
+use protocol::version::Version;
 use ractor::ActorCell;
 use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::clock::Clock;
 use crate::links::Credit;
@@ -32,6 +34,8 @@ use crate::mailbox::{MailboxSender, Recipient};
 pub struct ClientHandle {
     pub(crate) mailbox: MailboxSender<Message>,
     calls: Arc<Calls>,
+    /// True once the cluster is known to have version 12, from which on a session can name its process.
+    can_name_process: Arc<AtomicBool>,
 }
 
 /// Numbers the calls of a process, and limits how many are pending.
@@ -64,7 +68,7 @@ impl ClientHandle {
         let calls = Arc::new(Calls { permits: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
         let client =
             ClientActor { driver, waiting: BTreeMap::new(), sessions: KeptSessions::default(), calls: calls.clone() };
-        Self { mailbox: MailboxSender::spawn(client, supervisor).await, calls }
+        Self { mailbox: MailboxSender::spawn(client, supervisor).await, calls, can_name_process: Arc::default() }
     }
 
     /// Makes one call and waits for its result, at most `timeout`.
@@ -78,7 +82,8 @@ impl ClientHandle {
         self.ask(work, timeout, ReplySender::Answer)
     }
 
-    /// Opens a session and keeps it alive. If the cluster refuses the session, its response is returned instead.
+    /// Opens a session that names this process, and keeps it alive. If the cluster refuses the session, its response is
+    /// returned instead.
     ///
     /// Cancellation: if the future is dropped, a session that was opened is ended again.
     ///
@@ -90,7 +95,23 @@ impl ClientHandle {
         opening: OpenSession,
         timeout: Duration,
     ) -> Result<Result<KeptSession, Answer>, CallError> {
-        self.ask(CallWork::Keep(opening), timeout, ReplySender::Session).await
+        let began = Instant::now();
+        if !self.can_name_process.load(Ordering::Relaxed) {
+            match self.call(CallWork::Read(Query::Version, Consistency::Linearizable), timeout).await? {
+                Answer::Version(version) if version >= Version::V12 => {
+                    self.can_name_process.store(true, Ordering::Relaxed)
+                }
+                Answer::Version(_) => {}
+                refusal => return Ok(Err(refusal)),
+            }
+        }
+        let work = if self.can_name_process.load(Ordering::Relaxed) {
+            let host = platform::host_name().unwrap_or_default();
+            CallWork::KeepFor(ClientProcess { host, pid: Some(std::process::id()) }, opening)
+        } else {
+            CallWork::Keep(opening)
+        };
+        self.ask(work, timeout.saturating_sub(began.elapsed()), ReplySender::Session).await
     }
 
     /// Ends a session in the background. The application sees it as ended immediately.

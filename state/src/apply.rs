@@ -179,6 +179,15 @@ impl State {
         Ok(Answer::Registered(self.clients.open(self.revision, opening, self.time)))
     }
 
+    fn register_for(&mut self, process: &crate::ClientProcess, opening: &OpenSession) -> Result<Answer, Refused> {
+        process.check()?;
+        let registered = self.register(opening)?;
+        if let Answer::Registered(session) = registered {
+            self.clients.set_process(session, process.clone());
+        }
+        Ok(registered)
+    }
+
     fn register_worker(&mut self, ttl: Duration, worker: NodeId) -> Result<Answer, Refused> {
         let registered = self.register(&OpenSession { ttl, about: About::default() })?;
         if let Answer::Registered(session) = registered {
@@ -328,6 +337,7 @@ impl State {
             Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
             Operation::Tree(operation) => self.change_tree(operation, changes),
             Operation::OpenSession(opening) => self.register(opening),
+            Operation::OpenSessionFor(process, opening) => self.register_for(process, opening),
             Operation::EndSession { session, cause } => self.end_existing_client(*session, *cause, changes),
             Operation::Close => unreachable!("the caller closes"),
             Operation::Right(operation) => {

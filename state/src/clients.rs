@@ -34,7 +34,7 @@ use super::sessions::{Session, Sessions};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId};
-use crate::{About, ActorAnswer, Answer, Host, JobAnswer, OpenSession, Refused, Sent, SessionView};
+use crate::{About, ActorAnswer, Answer, ClientProcess, Host, JobAnswer, OpenSession, Refused, Sent, SessionView};
 
 /// The live client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,6 +63,7 @@ struct ReplyWindow {
     about: About,
     /// The worker that has opened the session, if it has joined with a token.
     worker: Option<NodeId>,
+    process: Option<ClientProcess>,
     /// The number of the client's first request that has no response yet. Earlier replies are deleted.
     first_incomplete: Seq,
     replies: BTreeMap<Seq, StoredReply>,
@@ -106,6 +107,9 @@ impl Clients {
         self.digest.remove(session.holder.about.fingerprint(id));
         if let Some(worker) = session.holder.worker {
             self.digest.remove(owner_fingerprint(id, worker));
+        }
+        if let Some(process) = &session.holder.process {
+            self.digest.remove(process.fingerprint(id));
         }
         if let Some(host) = session.holder.about.host {
             self.hosted.remove(&(host, id));
@@ -231,7 +235,7 @@ impl Clients {
     ) -> bool {
         self.digest.add(about.fingerprint(id));
         self.hosted.extend(about.host.map(|host| (host, id)));
-        let window = ReplyWindow { about, worker: None, first_incomplete, replies: BTreeMap::new() };
+        let window = ReplyWindow { about, worker: None, process: None, first_incomplete, replies: BTreeMap::new() };
         self.digest.add(window.fingerprint(id));
         self.sessions.restore(id, Session { ttl, deadline, holder: window })
     }
@@ -249,6 +253,20 @@ impl Clients {
         self.sessions.get(id)?.holder.worker
     }
 
+    /// Records the process of a session's client, in place of an earlier one.
+    pub(super) fn set_process(&mut self, id: SessionId, process: ClientProcess) {
+        let Some(window) = self.sessions.holder_mut(id) else { return };
+        self.digest.add(process.fingerprint(id));
+        if let Some(earlier) = window.process.replace(process) {
+            self.digest.remove(earlier.fingerprint(id));
+        }
+    }
+
+    /// Returns the process of a session's client, if the client has named it.
+    pub(super) fn process(&self, id: SessionId) -> Option<&ClientProcess> {
+        self.sessions.get(id)?.holder.process.as_ref()
+    }
+
     /// Adds a stored reply from a snapshot image. Returns false if it is outside the window or a duplicate.
     pub(super) fn restore_reply(&mut self, id: SessionId, seq: Seq, answer: Answer) -> bool {
         let Some(window) = self.sessions.holder_mut(id) else { return false };
@@ -264,10 +282,10 @@ impl Clients {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.sessions.into_iter().flat_map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
-            let ReplyWindow { about, worker, first_incomplete, replies } = holder;
+            let ReplyWindow { about, worker, process, first_incomplete, replies } = holder;
             let client = Item::Client { id, ttl, deadline, first_incomplete, about };
             let replies = replies.into_iter().map(|(seq, reply)| Item::Reply { seq, answer: reply.answer });
-            std::iter::once(client).chain(worker.map(Item::Owner)).chain(replies)
+            std::iter::once(client).chain(worker.map(Item::Owner)).chain(process.map(Item::Process)).chain(replies)
         })
     }
 
@@ -290,6 +308,12 @@ impl Clients {
 impl About {
     fn fingerprint(&self, id: SessionId) -> u64 {
         fingerprint(Tag::About, &(id, self))
+    }
+}
+
+impl ClientProcess {
+    fn fingerprint(&self, id: SessionId) -> u64 {
+        fingerprint(Tag::Process, &(id, self))
     }
 }
 
@@ -342,6 +366,9 @@ impl Clients {
             digest.add(window.about.fingerprint(id));
             if let Some(worker) = window.worker {
                 digest.add(owner_fingerprint(id, worker));
+            }
+            if let Some(process) = &window.process {
+                digest.add(process.fingerprint(id));
             }
             hosted.extend(window.about.host.map(|host| (host, id)));
             for (seq, reply) in &window.replies {

@@ -277,6 +277,8 @@ pub enum Operation {
         /// The claim.
         claim: crate::types::ClaimId,
     },
+    /// Opens a session like [`Operation::OpenSession`], and records the process of its client. Since version 12.
+    OpenSessionFor(crate::ClientProcess, OpenSession),
 }
 
 impl Operation {
@@ -303,6 +305,7 @@ impl Operation {
             Self::Delete(delete) => 20 + delete.key.len(),
             Self::Transact(transaction) => transaction.size(),
             Self::OpenSession(opening) => opening.about.label.len(),
+            Self::OpenSessionFor(process, opening) => process.size() + opening.about.label.len(),
             Self::Right(operation) => operation.size(),
             Self::Counter(operation) => operation.size(),
             Self::Purge(purge) | Self::RemoveEnded(purge) => {

@@ -240,6 +240,8 @@ pub enum Tag {
     WorkHash,
     /// The beginning of an epoch in the log.
     Epoch,
+    /// The process of a session's client.
+    Process,
 }
 
 /// Returns the hash of the canonical encoding of a value.

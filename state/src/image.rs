@@ -195,7 +195,7 @@ pub enum Item {
     Head(Head),
     /// The roster.
     Roster(Roster),
-    /// A client session. Its owner, if it has one, and its stored replies follow.
+    /// A client session. Its owner and its process, if it has them, and its stored replies follow.
     Client { id: SessionId, ttl: Duration, deadline: ClusterTime, first_incomplete: Seq, about: About },
     /// A stored reply of the preceding client session.
     Reply { seq: Seq, answer: Answer },
@@ -357,6 +357,8 @@ pub enum Item {
     WorkHash(TaskId, WorkHash),
     /// The beginning of one of the latest epochs, since version 12.
     Epoch(crate::EpochStart),
+    /// The process of the preceding client session, since version 12.
+    Process(crate::ClientProcess),
 }
 
 /// A record that is about to be written to an image.
@@ -561,6 +563,12 @@ impl ImageRestorer {
             Item::Owner(worker) => {
                 let client = self.client.ok_or(ImageError::Misplaced("an owner without its client"))?;
                 state.clients.set_worker(client, worker)
+            }
+            Item::Process(process) => {
+                let client = self.client.ok_or(ImageError::Misplaced("a process without its client"))?;
+                let is_valid = process.check().is_ok() && state.clients.process(client).is_none();
+                state.clients.set_process(client, process);
+                is_valid && state.version >= Version::V12
             }
             Item::PausedKind(kind, pause) => {
                 state.tasks.pause_kind(&kind, pause == KindPause::Paused);

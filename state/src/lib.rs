@@ -109,7 +109,7 @@ pub use image::{CHUNK_BYTES, ImageError, ImageRestorer, actors_in_chunk};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
 pub use migration::Offer;
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
-pub use owners::{About, Host, OpenSession, SessionView};
+pub use owners::{About, ClientProcess, Host, OpenSession, SessionView};
 pub use prefix_quotas::PrefixQuota;
 pub use query::Query;
 pub use rights::shards::{
@@ -303,6 +303,9 @@ impl State {
             Query::Sessions { after, limit } => {
                 let owned = |session| (self.keys.owned_by(session), self.rights.owned_by(session));
                 Answer::Sessions(self.clients.page(*after, *limit, self.time, owned))
+            }
+            Query::Processes(sessions) => {
+                Answer::Processes(sessions.iter().map(|session| self.clients.process(*session).cloned()).collect())
             }
             Query::Summary => Answer::Summary(self.summary()),
             Query::Totals => Answer::Totals { summary: self.summary(), suspensions: self.tasks.suspensions() },

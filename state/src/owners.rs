@@ -43,6 +43,15 @@ pub struct Host {
     pub incarnation: Incarnation,
 }
 
+/// The process of a session's client, as the client has named it. The cluster only shows it, and decides nothing by it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ClientProcess {
+    /// The name or the address of its machine.
+    pub host: String,
+    /// Its process id, if that is known.
+    pub pid: Option<u32>,
+}
+
 /// A client session, as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionView {
@@ -58,6 +67,18 @@ pub struct SessionView {
     pub keys: u32,
     /// Number of its claims on primitives, granted or waiting.
     pub claims: u32,
+}
+
+impl ClientProcess {
+    /// Refuses a host name that exceeds the limit.
+    pub(super) fn check(&self) -> Result<(), Refused> {
+        check_size(self.host.len(), MAX_KIND)
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(super) fn size(&self) -> usize {
+        20 + self.host.len()
+    }
 }
 
 impl OpenSession {

@@ -352,6 +352,8 @@ pub enum Query {
         /// True if the replica holds its answer back until the task has ended.
         waits: bool,
     },
+    /// The processes of the clients of these sessions, since version 12. Answered with [`Answer::Processes`].
+    Processes(Vec<crate::types::SessionId>),
 }
 
 impl Query {

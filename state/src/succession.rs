@@ -140,10 +140,14 @@ impl State {
 
     /// Ends a session from its client's point of view. Its keys and grants pass to a new session that has no client.
     fn abandon(&mut self, SessionView { id, ttl, about, .. }: SessionView) {
+        let process = self.clients.process(id).cloned();
         self.clients.close(id);
         self.passwords.remove(id);
         self.revision = self.revision.next();
         let new_session = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
+        if let Some(process) = process {
+            self.clients.set_process(new_session, process);
+        }
         self.keys.transfer(id, new_session);
         self.actors.holdovers.transfer(id, new_session);
         self.rights.transfer(id, new_session, &mut self.revision);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use tenure::Lost;
 
-use crate::support::{Running, TIMEOUT, TestCluster, command, runtime};
+use crate::support::{Running, TIMEOUT, TestCluster, command, runtime, tenure};
 
 /// Another process that opens a session and reports when it is lost.
 struct Holder {
@@ -130,6 +130,28 @@ fn a_session_that_an_operator_ends_is_lost_to_its_owner() {
     assert_eq!(ask(&["kill", &id]).status.code(), Some(0));
     assert_eq!(cluster.wait(session.lost()), Lost::Gone);
     assert_eq!(ask(&["kill", &id]).status.code(), Some(5), "there is no such session any more");
+}
+
+#[test]
+fn the_library_and_the_command_line_name_their_processes() {
+    let cluster = TestCluster::start();
+    let (client, own) = (cluster.library(), api::types::ClientProcess::own());
+    let _guard = cluster.wait(async { client.lock("stock").await }).expect("it is free");
+    let (nodes, context) = (cluster.processes.https().join(","), cluster.processes.folder().join("context"));
+    let waiter = Running(
+        command(&["--node", &nodes, "lock", "stock", "--wait", "--", "true"], &context).spawn().expect("it starts"),
+    );
+    let waiter_process = format!("{}:{}", own.host, waiter.0.id());
+
+    // Returns the last column of a table, without its heading.
+    let processes = |args: &[&str]| {
+        let table = String::from_utf8(tenure(&[&["--node", &nodes], args].concat(), &context).stdout).expect("text");
+        Vec::from_iter(table.lines().skip(1).filter_map(|line| Some(line.split_whitespace().last()?.to_owned())))
+    };
+    let expected = [own.to_string(), waiter_process];
+    cluster.until("the waiter follows the holder", || processes(&["right", "show", "lock", "stock"]) == expected);
+    let listed = processes(&["session", "ls"]);
+    assert!(expected.iter().all(|process| listed.contains(process)), "{listed:?}");
 }
 
 #[test]

@@ -243,7 +243,7 @@ impl TestCluster {
 
     /// Opens a session that lasts for the whole test, and returns its id.
     pub fn open_session(&self, label: &str) -> String {
-        let session = NewSession { ttl_ms: Some(600_000), label: label.to_owned() };
+        let session = NewSession { ttl_ms: Some(600_000), label: label.to_owned(), process: None };
         let reply = self.wait(self.http().patient().send(Request::post("/v1/sessions").json(&session)));
         let opened: OpenedSession = reply.and_then(|reply| reply.json()).expect("it is opened");
         opened.session

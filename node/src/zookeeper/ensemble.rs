@@ -58,7 +58,16 @@ fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensembl
     let synced_followers = status.heard.len().saturating_sub(1);
     let is_observer = |member: &Member| member.part == Part::Learner && member.presence == Presence::Alive;
     let observers = node.members().into_iter().filter(is_observer).count();
-    EnsembleView { service, mode, voters, synced_followers, observers, open_files, max_open_files: open_files::limit() }
+    EnsembleView {
+        service,
+        version: status.version,
+        mode,
+        voters,
+        synced_followers,
+        observers,
+        open_files,
+        max_open_files: open_files::limit(),
+    }
 }
 
 /// The time between two checks of the node.

@@ -59,7 +59,9 @@ impl Judge<'_> {
             Operation::Tree(operation) => self.tree(operation),
             // `Close` ends only the session of the request itself.
             Operation::Close => self.need(Submitter, AccessScope::Common),
-            Operation::OpenSession(opening) => self.need(Submitter, AccessScope::Name(&opening.about.label)),
+            Operation::OpenSession(opening) | Operation::OpenSessionFor(_, opening) => {
+                self.need(Submitter, AccessScope::Name(&opening.about.label))
+            }
             Operation::EndSession { session, cause: ClientEnd::Closed | ClientEnd::Killed } => self.session(*session),
             // Only nodes know that a process is dead, or that time has passed.
             Operation::EndSession { cause: ClientEnd::Expired | ClientEnd::Proven | ClientEnd::Evidence, .. } => {
@@ -304,7 +306,10 @@ impl Judge<'_> {
     fn tree(&mut self, operation: &TreeOperation) -> Result<(), Forbidden> {
         let batch = match operation {
             TreeOperation::Change(batch) => batch,
-            TreeOperation::Connect(_) | TreeOperation::Close(_) | TreeOperation::Import(_) => {
+            TreeOperation::Connect(_)
+            | TreeOperation::ConnectFor(..)
+            | TreeOperation::Close(_)
+            | TreeOperation::Import(_) => {
                 return self.need(ClientRole::Admin, AccessScope::Everything);
             }
         };

@@ -41,6 +41,8 @@ impl Judge<'_> {
             Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
             // A worker reads this to run its commands.
             Query::Uploads(_) => self.need(ClientRole::Submitter, AccessScope::Everything),
+            // The sessions may belong to any prefix.
+            Query::Processes(_) => self.need(Observer, AccessScope::Everything),
             // The node that runs the hook asks this.
             Query::FailedTask { .. } => self.need(ClientRole::Submitter, AccessScope::Everything),
             Query::Retired1(never)

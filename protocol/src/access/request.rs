@@ -38,7 +38,7 @@ impl<'a> From<&'a CallWork> for AccessRequest<'a> {
             CallWork::Write(operation) => Self::Write(operation),
             CallWork::Read(query, _) => Self::Read(query),
             CallWork::HandOver { .. } => Self::HandOver,
-            CallWork::Keep(opening) => Self::Open(opening),
+            CallWork::Keep(opening) | CallWork::KeepFor(_, opening) => Self::Open(opening),
             CallWork::Renew(session) => Self::Renew(std::slice::from_ref(session)),
             CallWork::RenewAll(sessions) => Self::Renew(sessions),
         }

@@ -168,6 +168,10 @@ impl Client {
             CallWork::Keep(opening) => {
                 CallPurpose::Write { call, operation: Operation::OpenSession(opening), place: None, is_kept: true }
             }
+            CallWork::KeepFor(process, opening) => {
+                let operation = Operation::OpenSessionFor(process, opening);
+                CallPurpose::Write { call, operation, place: None, is_kept: true }
+            }
             CallWork::Renew(session) => CallPurpose::RenewOnce { call, sessions: vec![session] },
             CallWork::RenewAll(sessions) => CallPurpose::RenewOnce { call, sessions },
             CallWork::Read(query, consistency) => CallPurpose::Read { call, query, consistency },
@@ -444,8 +448,8 @@ impl Client {
         match call.purpose {
             CallPurpose::Write { call, operation, is_kept, .. } => {
                 self.write_limit.on_answer(waited);
-                if let (Operation::OpenSession(opening), &Answer::Registered(session), true) =
-                    (&operation, &answer, is_kept)
+                if let Operation::OpenSession(opening) | Operation::OpenSessionFor(_, opening) = &operation
+                    && let (&Answer::Registered(session), true) = (&answer, is_kept)
                 {
                     let until = self.keepalive.keep(session, opening.ttl, lease_start);
                     effects.publish.push(Event::Kept { session, until });

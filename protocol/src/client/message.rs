@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Answer, OpenSession, Operation, Query};
+use crate::state::{Answer, ClientProcess, OpenSession, Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
 
 /// Inputs of the client.
@@ -73,6 +73,8 @@ pub enum CallWork {
     },
     /// Opens a session and renews it until it is ended or lost; see [`crate::effects::Event::Kept`].
     Keep(OpenSession),
+    /// Does the same, and names the client's process. It needs cluster version 12.
+    KeepFor(ClientProcess, OpenSession),
     /// Renews a session once, for an application that keeps it alive itself. Completed with [`Answer::Renewed`].
     Renew(SessionId),
     /// Does the same for several sessions, at most [`MAX_RENEWED`](crate::state::bounds::MAX_RENEWED).

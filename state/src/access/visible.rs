@@ -144,6 +144,7 @@ impl Access {
             | Answer::ArchiveFile(_)
             | Answer::Erasures(_)
             | Answer::Uploads(_)
+            | Answer::Processes(_)
             | Answer::Joined { .. }
             | Answer::Connected(_) => {}
         }

@@ -101,6 +101,7 @@ contents! {
     // Coordination
     SessionId: Answer::Registered(session) => session,
     Vec<SessionView>: Answer::Sessions(sessions) => sessions,
+    Vec<Option<crate::ClientProcess>>: Answer::Processes(processes) => processes,
     Claimed: Answer::Claimed(claimed) => claimed,
     ClaimState: Answer::Claim(state) => state,
     Vec<(ClaimId, SessionId)>: Answer::Waiters(claims) => claims,

@@ -239,6 +239,8 @@ pub enum Answer {
     Created(Revision),
     /// A task with the remarks about its result.
     TaskOutcome(Box<TaskOutcome>),
+    /// The process for each session of the query, unless the session has ended or its client has named none.
+    Processes(Vec<Option<super::ClientProcess>>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -79,6 +79,7 @@ impl Operation {
             Self::DeclareDefaults(_, defaults) => {
                 defaults.values().map(|choices| choices.fields_since()).fold(Version::FLOOR, Ord::max)
             }
+            Self::OpenSessionFor(..) | Self::Tree(crate::TreeOperation::ConnectFor(..)) => Version::V12,
             Self::Replay(replay) => replay.fields_since(),
             Self::Idempotent(request) => match &request.write {
                 IdempotentWrite::Transact(transaction) => request.fields_since().max(transaction.since()),
@@ -155,6 +156,7 @@ impl Query {
         match self {
             Self::TaskHistory(search) => search.fields_since(),
             Self::SearchTasks { search, .. } => search.fields_since(),
+            Self::Processes(..) => Version::V12,
             Self::Task(..)
             | Self::Await(..)
             | Self::Tasks { .. }

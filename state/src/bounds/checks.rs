@@ -209,6 +209,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
                 .try_for_each(|name| check_size(name.len(), MAX_KEY))
         }
         Query::TaskWithKey(key) | Query::NewestWithKey(key) => check_size(key.len(), MAX_KEY),
+        Query::Processes(sessions) => check_size(sessions.len(), MAX_PAGE),
         Query::Uploads(keys) => check_size(keys.len(), crate::Upload::MAX_PER_REQUEST),
         Query::Waits(tasks) => check_size(tasks.len(), TaskWait::MAX_TASKS),
         Query::Held(query) => query.check(),

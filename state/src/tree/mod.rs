@@ -50,6 +50,12 @@ impl State {
     ) -> Result<Answer, Refused> {
         match operation {
             TreeOperation::Connect(connect) => self.connect(connect, changes).map(Answer::Connected),
+            TreeOperation::ConnectFor(process, connect) => {
+                process.check()?;
+                let connection = self.connect(connect, changes)?;
+                self.clients.set_process(connection.session, (**process).clone());
+                Ok(Answer::Connected(connection))
+            }
             TreeOperation::Close(connection) => {
                 self.require_current(*connection)?;
                 self.end_client(connection.session, ClientEnd::Closed, changes);

@@ -31,6 +31,8 @@ pub enum TreeOperation {
     /// Stores keys of another system with their history, all or none. Answered with
     /// [`Written`](crate::Answer::Written).
     Import(TreeImport),
+    /// Does the same as [`TreeOperation::Connect`], and records the process of the client. Since version 12.
+    ConnectFor(Box<crate::ClientProcess>, Connect),
 }
 
 /// The request to open or resume a session that does not depend on any node.
@@ -331,6 +333,7 @@ impl TreeOperation {
     pub fn size(&self) -> usize {
         100 + match self {
             Self::Connect(connect) => connect.label.len(),
+            Self::ConnectFor(process, connect) => process.size() + connect.label.len(),
             Self::Close(_) => 0,
             Self::Change(batch) => {
                 let steps = batch.transactions.iter().flatten().map(TreeStep::size).sum::<usize>();

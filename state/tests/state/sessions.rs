@@ -456,6 +456,27 @@ fn opening_a_session_twice_under_one_number_opens_one() {
 }
 
 #[test]
+fn a_session_keeps_the_process_of_its_client_until_it_ends() {
+    let mut world = World::new();
+    let process = ClientProcess { host: "web-3".into(), pid: Some(4711) };
+    let opening = OpenSession { ttl: Duration::from_secs(60), about: About::default() };
+    let open = |process| Operation::OpenSessionFor(process, opening.clone());
+    assert_eq!(open(process.clone()).since(), Version::V12);
+    let query = Query::Processes(vec![opened(world.client(open(process.clone()))), world.client]);
+
+    let mut restorer = ImageRestorer::default();
+    world.state.image().for_each(|chunk| restorer.take(&chunk).unwrap());
+    assert_eq!(restorer.finish().unwrap().query(&query), Answer::Processes(vec![Some(process.clone()), None]));
+
+    let session = opened(world.client(open(process)));
+    world.client(end(session));
+    assert_eq!(world.state.query(&Query::Processes(vec![session])), Answer::Processes(vec![None]));
+
+    let long = ClientProcess { host: "h".repeat(state::bounds::MAX_KIND + 1), pid: None };
+    assert!(matches!(world.client(open(long)), Answer::Refused(Refused::TooLarge { .. })));
+}
+
+#[test]
 fn sessions_are_shown_page_by_page_with_the_time_they_have_left() {
     let mut world = World::new();
     let ids: Vec<_> = (1..=3).map(|secs| world.register(Duration::from_secs(secs))).collect();

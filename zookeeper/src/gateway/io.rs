@@ -8,6 +8,7 @@ use bytes::Bytes;
 use protocol::client::CallWork;
 use protocol::replica::TreeNews;
 use protocol::state::Answer;
+use protocol::version::Version;
 
 use crate::jaas::Users;
 use crate::wire::{FRAME_MAX, Password};
@@ -120,6 +121,8 @@ pub enum Effect {
 pub struct EnsembleView {
     /// The requests that this node can serve.
     pub service: Service,
+    /// The version of the cluster, as far as this node knows it.
+    pub version: Version,
     /// Its role.
     pub mode: ServerMode,
     /// The addresses at which the voters reach each other.

@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use protocol::client::CallWork;
 use protocol::state::bounds::MAX_RENEWED;
-use protocol::state::{self, Answer, Connect, Operation, TokenHash, TreeOperation};
+use protocol::state::{self, Answer, ClientProcess, Connect, Operation, TokenHash, TreeOperation};
+use protocol::version::Version;
 use protocol::{Nanos, SessionId};
 use sha2::{Digest as _, Sha256};
 
@@ -68,7 +69,13 @@ impl Gateway {
         let label = format!("zookeeper {}", connection.peer);
         let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
         connection.phase = ConnectionPhase::Calling(ClusterCall::Connect(hello, timeout, self.now));
-        self.call_for(id, TreeOperation::Connect(connect), timeout * 2 / 3);
+        let operation = if self.ensemble.version >= Version::V12 {
+            let host = connection.peer.ip().to_canonical().to_string();
+            TreeOperation::ConnectFor(Box::new(ClientProcess { host, pid: None }), connect)
+        } else {
+            TreeOperation::Connect(connect)
+        };
+        self.call_for(id, operation, timeout * 2 / 3);
         Ok(())
     }
 

@@ -115,7 +115,8 @@ impl Cluster {
     }
 
     pub fn serve(&mut self, node: usize, service: Service) {
-        self.step(node, Input::Ensemble(EnsembleView { service, ..EnsembleView::default() }));
+        let version = self.state.version();
+        self.step(node, Input::Ensemble(EnsembleView { service, version, ..EnsembleView::default() }));
     }
 
     /// Opens a connection, and sends nothing.

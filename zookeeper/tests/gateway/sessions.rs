@@ -5,6 +5,7 @@ use std::time::Duration;
 use protocol::SessionId;
 use protocol::client::CallWork;
 use protocol::profile::shortened;
+use protocol::state::{Answer, ClientProcess, Query};
 use zookeeper::Service;
 use zookeeper::wire::{Code, ConnectRequest, PING_XID, Reply, Request, Welcome};
 
@@ -21,6 +22,16 @@ fn a_connection_without_a_session_ends_after_ten_seconds() {
     cluster.pass(TICK);
     cluster.settle();
     assert!(clients.iter().all(|client| cluster.is_closed(*client) && cluster.welcome(*client).is_none()));
+}
+
+#[test]
+fn a_session_names_the_address_of_its_client() {
+    let mut cluster = Cluster::new();
+    let client = cluster.greet(0, HELLO);
+    cluster.settle();
+    let session = SessionId(cluster.welcome(client).unwrap().session.cast_unsigned());
+    let process = ClientProcess { host: "127.0.0.1".into(), pid: None };
+    assert_eq!(cluster.state.query(&Query::Processes(vec![session])), Answer::Processes(vec![Some(process)]));
 }
 
 #[test]

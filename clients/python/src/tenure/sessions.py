@@ -19,6 +19,8 @@ that this file does not use itself. To read ``Guard``, begin with ``__enter__`` 
 from __future__ import annotations
 
 import logging
+import os
+import socket
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -45,6 +47,11 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 
+def new_session(ttl_ms: int, label: str) -> dict[str, object]:
+    """Return the body of the request that opens a session for this process."""
+    return {"ttl_ms": ttl_ms, "label": label, "process": {"host": socket.gethostname(), "pid": os.getpid()}}
+
+
 class Session:
     """A session that a background thread renews. When it ends, its keys are removed and its locks are released.
 
@@ -62,8 +69,7 @@ class Session:
         self._on_end = on_end
         self._process = process()
         # If the response is lost, the unused session simply expires.
-        body = {"ttl_ms": millis(ttl), "label": label}
-        reply = http.send("POST", "/v1/sessions", body, repeatable=True, timeout=timeout)
+        reply = http.send("POST", "/v1/sessions", new_session(millis(ttl), label), repeatable=True, timeout=timeout)
         self._http = SessionTransport(http, reply)
         opened = reply.json()
         #: The id of the session, such as ``s42``.

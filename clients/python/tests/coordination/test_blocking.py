@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import threading
 from unittest import mock
 
@@ -19,6 +20,11 @@ def texts(holders):
 
 
 class Primitives(SharedCluster):
+    def test_a_holder_is_shown_with_its_process_whatever_its_value_is(self) -> None:
+        with self.client.election(self.name).campaign("mine"):
+            [leader] = self.send("GET", f"/v1/elections/{self.name}")["holders"]
+        assert leader["process"] == {"host": socket.gethostname(), "pid": os.getpid()}
+
     def test_a_watch_reports_who_joins_changes_and_leaves(self):
         group = self.client.group(self.name)
         changes = group.watch(timeout=LONG)

@@ -122,8 +122,10 @@ impl Cluster {
     ///
     /// See [`Cluster::send`].
     pub async fn holders(&self, right: &RightId) -> Result<Right<Document<Holder>>, Diagnostic> {
-        let page =
-            |after_fence| self.call(rights::GET.rows(), right, &RightQuery { after_fence, ..Default::default() });
+        let page = |after_fence: Option<protocol::Fence>| {
+            let query = RightQuery { after_fence, waiters: after_fence.is_none(), ..Default::default() };
+            self.call(rights::GET.rows(), right, &query)
+        };
         let mut whole = page(None).await?;
         while whole.more {
             let Some(last) = whole.holders.last() else { break };

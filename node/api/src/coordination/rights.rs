@@ -13,7 +13,7 @@ pub use crate::endpoint::KINDS;
 use crate::endpoint::{Name, UnparsedBody, Upload};
 #[cfg(test)]
 use crate::keys::idempotency;
-use crate::types::{Encoding, Schema, decoded, encoded};
+use crate::types::{ClientProcess, Encoding, Schema, decoded, encoded};
 
 // Each line has the types of the path, of the query or body, and of the response; then the method, the path and the id
 // of the operation. The calls in braces only add details to `openapi.json`. In the first group, `{kinds}` stands for
@@ -312,6 +312,9 @@ pub struct Waiter {
     pub claim: String,
     /// The id of its session, such as `s42`.
     pub session: String,
+    /// The process of the session's client, if the client has named it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<ClientProcess>,
     /// A lower bound of the time for which the claim has been waiting. The responding node counts from the moment at
     /// which it first saw the claim.
     pub waited_ms: u64,
@@ -334,6 +337,9 @@ pub struct Holder {
     pub claim: String,
     /// The id of the session that made the claim.
     pub session: String,
+    /// The process of the session's client, if the client has named it. Not included in the events of a watch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<ClientProcess>,
     /// The fencing token, which is greater than the token of every earlier holder.
     pub fence: u64,
     /// The lowest fencing token among the claims that were granted together with this claim.
@@ -516,6 +522,7 @@ impl From<state::Holder> for Holder {
         Self {
             claim: holder.claim.to_string(),
             session: holder.session.to_string(),
+            process: None,
             fence: holder.fence.0,
             round: holder.round.0,
             shared: holder.mode == Mode::Shared,

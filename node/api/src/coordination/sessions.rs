@@ -1,5 +1,8 @@
 //! Requests and responses of the routes for sessions.
 
+use std::fmt;
+
+use protocol::state;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Name, UnparsedBody};
@@ -66,6 +69,49 @@ pub struct NewSession {
     /// The name of the session in lists. The default is `http`.
     #[serde(default)]
     pub label: String,
+    /// The client's process, which is shown with the session, and with the locks that it holds or waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<ClientProcess>,
+}
+
+impl NewSession {
+    /// Returns the request for a session of the calling process.
+    #[must_use]
+    pub fn own(ttl_ms: Option<u64>, label: String) -> Self {
+        Self { ttl_ms, label, process: Some(ClientProcess::own()) }
+    }
+}
+
+/// The process of a session's client, as the client has named it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ClientProcess {
+    /// The host name of its machine. For a ZooKeeper client, it is the IP address.
+    pub host: String,
+    /// Its process id, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pid: Option<u32>,
+}
+
+impl ClientProcess {
+    /// Returns the calling process.
+    #[must_use]
+    pub fn own() -> Self {
+        Self { host: platform::host_name().unwrap_or_default(), pid: Some(std::process::id()) }
+    }
+}
+
+impl fmt::Display for ClientProcess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.host)?;
+        self.pid.map_or(Ok(()), |pid| write!(f, ":{pid}"))
+    }
+}
+
+impl From<state::ClientProcess> for ClientProcess {
+    fn from(state::ClientProcess { host, pid }: state::ClientProcess) -> Self {
+        Self { host, pid }
+    }
 }
 
 /// A session that was just opened.
@@ -107,6 +153,9 @@ pub struct Session {
     pub host: Option<String>,
     /// The name of that node.
     pub host_label: Option<String>,
+    /// The client's process, if the client has named it. Not included in the response to a renewal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<ClientProcess>,
     /// True if the session ends as soon as its node is suspected to be dead, without waiting until that is certain.
     pub fast_release: bool,
     /// The number of keys that the session owns.

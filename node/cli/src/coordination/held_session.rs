@@ -94,7 +94,7 @@ impl HeldSession {
         purpose: SessionPurpose,
     ) -> Result<Self, Diagnostic> {
         let ttl_ms = ttl.map(millis);
-        let new = NewSession { ttl_ms, label: label.to_owned() };
+        let new = NewSession::own(ttl_ms, label.to_owned());
         // If a response is lost, the session that this try has opened owns nothing, and expires.
         let reply = cluster.send(sessions::OPEN.request((), &new)).await?;
         let opened = reply.answer()?;

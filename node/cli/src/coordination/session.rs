@@ -70,7 +70,7 @@ async fn open(label: &str, under: &Under, frame: &CommandFrame) -> Result<Exit, 
 }
 
 async fn list(after: Option<String>, limit: u32, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
-    let columns = &["SESSION", "KIND", "LABEL", "TTL", "LEFT", "KEYS", "CLAIMS", "HOST"];
+    let columns = &["SESSION", "KIND", "LABEL", "TTL", "LEFT", "KEYS", "CLAIMS", "HOST", "PROCESS"];
     let mut list = frame.output.list("sessions", columns);
     let cluster = frame.cluster()?;
     let mut pages = cluster.pages(sessions::LIST.rows(), SessionsQuery { after, limit: None }, limit);
@@ -91,5 +91,6 @@ fn row(session: &Session) -> Vec<String> {
         session.keys.to_string(),
         session.claims.to_string(),
         or_dash(session.host_label.as_ref()),
+        or_dash(session.process.as_ref()),
     ]
 }

@@ -8,8 +8,8 @@ use protocol::access::Access;
 use protocol::client::{CallWork, Consistency};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::state::{
-    Answer, Changes, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails, TaskOutcome,
-    TaskPart, TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
+    Answer, Changes, ClientProcess, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails,
+    TaskOutcome, TaskPart, TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
 };
 use protocol::version::Version;
 use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
@@ -66,8 +66,8 @@ pub trait ClientInternals {
     /// Returns the report about too many calls, with the number of calls that this process makes.
     fn busy(&self) -> Diagnostic;
 
-    /// Opens a session that the caller must renew.
-    async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error>;
+    /// Opens a session that the caller must renew. A cluster below version 12 does not record the process.
+    async fn open_session(&self, opening: OpenSession, process: Option<ClientProcess>) -> Result<SessionId, Error>;
 
     /// Renews a session that was opened with [`Self::open_session`].
     async fn renew_session(&self, session: SessionId) -> Result<(), Error>;
@@ -172,8 +172,12 @@ impl ClientInternals for Client {
         Diagnostic::from(Error::Busy).cause(format!("this process has {calls} calls in progress"))
     }
 
-    async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error> {
-        Ok(self.write(Operation::OpenSession(opening)).await?.try_into()?)
+    async fn open_session(&self, opening: OpenSession, process: Option<ClientProcess>) -> Result<SessionId, Error> {
+        let operation = match process {
+            Some(process) if self.version().await? >= Version::V12 => Operation::OpenSessionFor(process, opening),
+            _ => Operation::OpenSession(opening),
+        };
+        Ok(self.write(operation).await?.try_into()?)
     }
 
     async fn renew_session(&self, session: SessionId) -> Result<(), Error> {

@@ -50,6 +50,7 @@ use sdk::error::Error;
 
 use super::refusals::explained;
 use super::right_watch::{self, EventFormat};
+use super::sessions::processes;
 use crate::http::HttpState;
 use crate::http::keys::idempotency::{self, IdempotencyKey};
 use crate::http::server::body;
@@ -228,24 +229,29 @@ async fn show(
         }
         _ => state.answer(current_page).await?,
     };
+    let processes = processes(&state, &headers, view.holders.iter().map(|holder| holder.session).collect()).await?;
     let mut answer = right_answer(&right, view);
+    answer.holders.iter_mut().zip(processes).for_each(|(holder, process)| holder.process = process);
     if query.waiters && answer.waiting > 0 {
-        answer.waiters = waiters(&state, &client, right.clone()).await?;
+        answer.waiters = waiters(&state, &headers, right.clone()).await?;
     }
     Ok(CustomResponse::new(answer))
 }
 
 /// Returns the first claims that wait for a primitive.
-async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
+async fn waiters(state: &HttpState, headers: &HeaderMap, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
+    let client = state.client(headers);
     let claims: Vec<(ClaimId, SessionId)> = state.answer(client.read_as(Question::Waiters(right))).await?;
+    let processes = processes(state, headers, claims.iter().map(|(_, session)| *session).collect()).await?;
     // The id of a claim is the revision at which it was made, and this node notes when it has seen each revision.
     let times = state.revision_times.lock();
-    let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
+    let waiter = |((claim, session), process): ((ClaimId, SessionId), _)| Waiter {
         claim: claim.to_string(),
         session: session.to_string(),
+        process,
         waited_ms: times.time_of(claim.0).map_or(0, |since| millis(since.elapsed())),
     };
-    Ok(claims.into_iter().map(waiter).collect())
+    Ok(claims.into_iter().zip(processes).map(waiter).collect())
 }
 
 /// Returns the state of a claim. With `wait`, it first waits for the grant, or with `held_by` for the end of the claim.

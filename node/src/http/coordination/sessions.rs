@@ -10,20 +10,22 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Name, UnparsedBody};
 use api::keys::kv::CLUSTER_ID;
 use api::types::{
-    EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions, millis,
+    ClientProcess, EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions,
+    millis,
 };
 use axum::http::{HeaderMap, StatusCode};
 use protocol::SessionId;
 use protocol::profile::shortened;
-use protocol::state::{About, ClientEnd, OpenSession, Operation, SessionView};
+use protocol::state::{self, About, ClientEnd, OpenSession, Operation, Query, SessionView};
+use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::body;
 use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
+use crate::http::server::{body, stale};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(sessions::LIST, list);
@@ -47,7 +49,8 @@ async fn open(
     let ttl = new.ttl_ms.map_or_else(|| client.profile().application_session(), Duration::from_millis);
     let label = if new.label.is_empty() { UNLABELLED.to_owned() } else { new.label };
     let about = About { label: admission::session_label(label), ..About::default() };
-    let id = state.answer(client.open_session(OpenSession { ttl, about })).await?;
+    let process = new.process.map(|ClientProcess { host, pid }| state::ClientProcess { host, pid });
+    let id = state.answer(client.open_session(OpenSession { ttl, about }, process)).await?;
     let opened = OpenedSession {
         schema: Schema,
         session: id.to_string(),
@@ -66,13 +69,31 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery
     let after = query.after.as_deref().map_or(Ok(SessionId(0)), parse)?;
     let limit = query.limit.unwrap_or(PAGE);
     let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
-    let sessions = sessions.into_iter().map(|view| session(view, &*state.node)).collect();
-    Ok(Sessions { schema: Schema, sessions })
+    let processes = processes(&state, &headers, sessions.iter().map(|view| view.id).collect()).await?;
+    let with_process = |(view, process)| Session { process, ..session(view, &*state.node) };
+    Ok(Sessions { schema: Schema, sessions: sessions.into_iter().zip(processes).map(with_process).collect() })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
     let view = read_session(&state, &headers, parse(&id)?).await?;
-    Ok(session(view, &*state.node))
+    let process = processes(&state, &headers, vec![view.id]).await?.pop().flatten();
+    Ok(Session { process, ..session(view, &*state.node) })
+}
+
+/// Returns the process of each session, for at most one page of them. The query ignores the prefix of the request's
+/// token, so the sessions must come from a response that the token may read.
+pub(super) async fn processes(
+    state: &HttpState,
+    headers: &HeaderMap,
+    sessions: Vec<SessionId>,
+) -> Result<Vec<Option<ClientProcess>>, Diagnostic> {
+    let client = state.node.client().timeout(state.client(headers).call_timeout());
+    let client = if stale::is_requested(headers) { client.stale() } else { client };
+    if sessions.is_empty() || state.answer(client.version()).await? < Version::V12 {
+        return Ok(vec![None; sessions.len()]);
+    }
+    let found: Vec<Option<state::ClientProcess>> = state.answer(client.read_as(Query::Processes(sessions))).await?;
+    Ok(found.into_iter().map(|process| process.map(ClientProcess::from)).collect())
 }
 
 async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
@@ -114,6 +135,7 @@ fn session(view: SessionView, node_access: &dyn NodeAccess) -> Session {
         left_ms: millis(view.left),
         host: host.map(|node| node.to_string()),
         host_label: host.map(|node| node_access.name_of(node)),
+        process: None,
         fast_release: view.about.fast_release,
         keys: view.keys,
         claims: view.claims,

@@ -342,7 +342,7 @@ impl Backend for Toy {
                 CallWork::Read(query, _) => Ok(self.read(&query)),
                 CallWork::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
                 CallWork::RenewAll(sessions) => Ok(self.apply(&Command::Renew { sessions })),
-                CallWork::Keep(_) => panic!("nobody keeps sessions here"),
+                CallWork::Keep(_) | CallWork::KeepFor(..) => panic!("nobody keeps sessions here"),
             }
         }
         .boxed()

@@ -29,6 +29,23 @@ async fn a_session_is_opened_renewed_shown_and_ended() {
 }
 
 #[tokio::test]
+async fn sessions_holders_and_waiters_are_shown_with_their_processes() {
+    let fixture = fixture();
+    let processes = [json!({ "host": "web-1", "pid": 41 }), json!({ "host": "web-2" })];
+    for process in &processes {
+        let opened = fixture.post("/v1/sessions", json!({ "process": process })).await.unwrap();
+        let session = opened["session"].as_str().unwrap();
+        assert_eq!(&fixture.get(&format!("/v1/sessions/{session}")).await["process"], process);
+        fixture.post("/v1/locks/stock", json!({ "session": session, "stay": true })).await.unwrap();
+    }
+    let list = fixture.get("/v1/sessions").await;
+    let listed = Vec::from_iter(list["sessions"].as_array().unwrap().iter().map(|session| session.get("process")));
+    assert_eq!(listed, [None, Some(&processes[0]), Some(&processes[1])]);
+    let lock = fixture.get("/v1/locks/stock?waiters=true").await;
+    assert_eq!([&lock["holders"][0]["process"], &lock["waiters"][0]["process"]], processes.each_ref());
+}
+
+#[tokio::test]
 async fn a_session_lives_as_long_as_the_timers_of_the_cluster_ask_for_unless_told_otherwise() {
     let opened = fixture().post("/v1/sessions", json!({})).await.unwrap();
     assert_eq!(opened["ttl_ms"], 30_000, "elections of the profile `wan` take long");

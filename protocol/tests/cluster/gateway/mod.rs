@@ -139,7 +139,9 @@ impl World {
             ToServer::Wake(_) => {}
             ToServer::Look => {
                 let service = self.service(at);
-                self.step_gateway(at, Input::Ensemble(EnsembleView { service, ..EnsembleView::default() }));
+                let host = &self.hosts[at];
+                let version = host.replica().expect("a gateway runs on a node").status(host.local(self.time)).version;
+                self.step_gateway(at, Input::Ensemble(EnsembleView { service, version, ..EnsembleView::default() }));
                 self.send_to_server(at, self.time + LOOK, ToServer::Look);
             }
         }

@@ -74,7 +74,10 @@ impl TreeRecord {
         }
         let Command::Client { operation: Operation::Tree(operation), .. } = applied.command else { return Ok(()) };
         match (operation, applied.answer) {
-            (TreeOperation::Connect(connect), Answer::Connected(connection)) => {
+            (
+                TreeOperation::Connect(connect) | TreeOperation::ConnectFor(_, connect),
+                Answer::Connected(connection),
+            ) => {
                 self.connections.insert(connect.label.clone(), *connection);
             }
             (TreeOperation::Change(batch), Answer::TreeChanged(done)) => {

@@ -97,7 +97,7 @@ impl Stage {
             CallWork::HandOver { .. } => "hand over".to_owned(),
             CallWork::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),
             CallWork::Write(_) => format!("put {}", words.plain[1]),
-            CallWork::Keep(_) => format!("open {}", words.plain[1]),
+            CallWork::Keep(_) | CallWork::KeepFor(..) => format!("open {}", words.plain[1]),
             CallWork::Renew(_) | CallWork::RenewAll(_) => panic!("no script renews by hand"),
         };
         let name = format!("{name} by {}", words.plain[0]);

@@ -13,7 +13,7 @@ use protocol::forms::samples;
 use protocol::state::{
     About, AccessList, Caller, Claim, Condition, CounterOperation, Delete, Expect, KeyOperation, Life, List, Mode,
     OpenSession, Operation, Put, Query, ReadPath, RightId, RightKind, RightOperation, TaskFilter, TaskLimits, TaskPlan,
-    TaskRange, TaskSpec, Transaction, TreeBatch, TreeOperation, TreeStep,
+    TaskRange, TaskSpec, Transaction, TreeBatch, TreeOperation, TreeStep, Update,
 };
 use protocol::types::{ClaimId, Revision, SessionId, UnixTime};
 
@@ -32,7 +32,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 147] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 150] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -46,6 +46,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 147] = [
     ("RequestBody::Read::Path", Admin, Refused),
     ("RequestBody::Write::Close", Submitter, Allowed),
     ("RequestBody::Write::OpenSession", Submitter, Refused),
+    ("RequestBody::Write::OpenSessionFor", Submitter, Refused),
     ("RequestBody::Write::EndSession", Submitter, LookedUp),
     ("RequestBody::Write::EndSession::Expired", Admin, Refused),
     ("RequestBody::Write::EndSession::Proven", Admin, Refused),
@@ -101,6 +102,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 147] = [
     ("RequestBody::Write::Shards", Submitter, Refused),
     ("RequestBody::Write::Actors", Submitter, Refused),
     ("RequestBody::Write::Actors::Remove", Operator, Refused),
+    ("RequestBody::Write::Actors::RemoveEdition", Operator, Refused),
     ("RequestBody::Write::Actors::RetryDead", Operator, Refused),
     ("RequestBody::Write::Actors::RemoveDead", Operator, Refused),
     ("RequestBody::Read::Shards", Observer, Refused),
@@ -112,6 +114,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 147] = [
     ("RequestBody::Read::Survey", Observer, Refused),
     ("RequestBody::Read::TaskHistory", Observer, Refused),
     ("RequestBody::Read::Erasures", Observer, Refused),
+    ("RequestBody::Read::Processes", Observer, Refused),
     ("RequestBody::Read::Uploads", Submitter, Refused),
     ("RequestBody::Read::TaskWithKey", Observer, Refused),
     ("RequestBody::Read::NewestWithKey", Observer, Refused),
@@ -268,6 +271,7 @@ fn a_prefix_holds_for_every_name_of_a_request() {
     for (name, is_covered) in [("photos/a", true), ("photos/", true), ("photos", false), ("videos/photos/", false)] {
         let (condition, put) = (Condition::Key { key: name.into(), expect: Expect::Any }, Put::new(name, "v"));
         let delete = Delete { key: name.into(), expect: Expect::Any };
+        let update = KeyOperation::Update(Update { key: name.into(), value: Bytes::new(), expect: Expect::Any });
         let inside = || vec![KeyOperation::Get("photos/b".into())];
         let claim = Claim {
             right: right(name),
@@ -288,6 +292,7 @@ fn a_prefix_holds_for_every_name_of_a_request() {
                 or_else: vec![KeyOperation::Delete(delete)],
                 ..Transaction::default()
             })),
+            writes(Operation::Transact(Transaction { then: vec![update], ..Transaction::default() })),
             writes(Operation::Right(RightOperation::Claim(claim))),
             writes(Operation::Counter(CounterOperation::Remove(name.into()))),
             reads(Query::Get(name.into())),

@@ -257,6 +257,7 @@ impl Naive {
             | Operation::Announce(_)
             | Operation::Idempotent(_)
             | Operation::Withdraw { .. }
+            | Operation::OpenSessionFor(..)
             | Operation::Tree(_) => {
                 panic!("these have tests of their own")
             }

@@ -102,7 +102,9 @@ impl NaiveTree {
     /// Returns the answer to an operation, if it is about this tree.
     fn execute(&mut self, operation: &Operation) -> Option<Answer> {
         let result = match operation {
-            Operation::Tree(TreeOperation::Connect(connect)) => self.connect(connect).map(Answer::Connected),
+            Operation::Tree(TreeOperation::Connect(connect) | TreeOperation::ConnectFor(_, connect)) => {
+                self.connect(connect).map(Answer::Connected)
+            }
             Operation::Tree(TreeOperation::Close(connection)) => {
                 self.require_current(*connection).map(|()| Answer::Written(self.revision.next()))
             }

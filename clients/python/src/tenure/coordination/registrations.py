@@ -34,6 +34,7 @@ from .._http.bound import CLUSTER_ID, cluster_header
 from .._http.idempotency import WriteIdentity
 from .._http.threads import in_own_thread
 from ..errors import TenureError
+from ..sessions import new_session
 from ._primitive import Primitive
 
 if TYPE_CHECKING:
@@ -167,8 +168,7 @@ class _Member:
             self.leave()
         if claims != 1:
             if not self.session:
-                settings = {"ttl_ms": self._ttl_ms, "label": "member"}
-                opened = self._http.send("POST", "/v1/sessions", settings, repeatable=True)
+                opened = self._http.send("POST", "/v1/sessions", new_session(self._ttl_ms, "member"), repeatable=True)
                 self.session, self._cluster = opened.json()["session"], cluster_header(opened.headers.get(CLUSTER_ID))
             claim = {**self._value, "session": self.session}
             self._http.send("POST", self._group.path, claim, headers=self._cluster, identity=WriteIdentity())

@@ -131,7 +131,7 @@ fn session_ended(session: &HeldSession, right: &RightId) -> Diagnostic {
 
 /// Returns the value that is shown beside a claim: the host name and the id of this process.
 pub(crate) fn myself() -> String {
-    format!("{}:{}", platform::host_name().unwrap_or_default(), std::process::id())
+    api::types::ClientProcess::own().to_string()
 }
 
 /// A wait without a practical limit.

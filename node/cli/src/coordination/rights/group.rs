@@ -74,9 +74,12 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
             let claim = NewClaim { value, ..NewClaim::default() };
             run_under(frame, RightId::new(RightKind::Group, name), claim, FOREVER, under, &OnSuccess::Release).await
         }
-        Verb::Ls { name, watch: true } => holders::watch(&RightId::new(RightKind::Group, name), frame).await,
+        Verb::Ls { name, watch: true } => {
+            holders::watch(&RightId::new(RightKind::Group, name), holders::MEMBER_COLUMNS, frame).await
+        }
         Verb::Ls { name, watch: false } => {
-            holders::print(&frame.cluster()?.holders(&RightId::new(RightKind::Group, name)).await?, &frame.output);
+            let group = frame.cluster()?.holders(&RightId::new(RightKind::Group, name)).await?;
+            holders::print(&group, holders::MEMBER_COLUMNS, &frame.output);
             Ok(Exit::OK)
         }
     }

@@ -7,13 +7,13 @@
 use api::client::{Cluster, LONG_POLL};
 use api::coordination::rights::{self, RightQuery};
 use api::diagnostic::Diagnostic;
-use api::types::{Document, Holder, Right};
+use api::types::{Document, Holder, Right, Waiter};
 use protocol::Revision;
 use protocol::state::RightId;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
-use crate::shell::output::{Format, Output};
+use crate::shell::output::{Format, Output, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::signals::until_stopped;
 use crate::shell::value::cell;
@@ -21,7 +21,14 @@ use crate::shell::value::cell;
 /// A primitive with all its holders.
 type PrimitiveWithHolders = Right<Document<Holder>>;
 
-pub(super) fn print(primitive: &PrimitiveWithHolders, output: &Output) {
+/// The columns of a group's members.
+pub(super) const MEMBER_COLUMNS: &[&str] = &["SESSION", "FENCE", "VALUE"];
+
+/// The columns of any primitive's holders and waiters.
+pub(super) const ALL_COLUMNS: &[&str] = &["SESSION", "FENCE", "VALUE", "PROCESS"];
+
+/// Prints the holders. In a table, the waiters follow them.
+pub(super) fn print(primitive: &PrimitiveWithHolders, columns: &[&str], output: &Output) {
     match output.format() {
         Format::Json => output.json(primitive),
         Format::Jsonl => primitive.holders.iter().for_each(|holder| output.json(holder)),
@@ -29,10 +36,15 @@ pub(super) fn print(primitive: &PrimitiveWithHolders, output: &Output) {
         Format::Table | Format::Wide => {
             let row = |holder: &Document<Holder>| {
                 let value = cell(holder.value.as_deref(), holder.value_encoding.as_ref());
-                vec![holder.session.clone(), holder.fence.to_string(), value]
+                vec![holder.session.clone(), holder.fence.to_string(), value, or_dash(holder.process.as_ref())]
             };
-            let rows: Vec<Vec<String>> = primitive.holders.iter().map(row).collect();
-            output.table(&["SESSION", "FENCE", "VALUE"], &rows);
+            let waiting = |waiter: &Waiter| {
+                vec![waiter.session.clone(), "waiting".into(), "-".into(), or_dash(waiter.process.as_ref())]
+            };
+            let mut rows =
+                Vec::from_iter(primitive.holders.iter().map(row).chain(primitive.waiters.iter().map(waiting)));
+            rows.iter_mut().for_each(|row| row.truncate(columns.len()));
+            output.table(columns, &rows);
             if primitive.waiting > 0 {
                 output.note(format!("waiting clients: {}", primitive.waiting));
             }
@@ -41,15 +53,15 @@ pub(super) fn print(primitive: &PrimitiveWithHolders, output: &Output) {
 }
 
 /// Prints the holders now and whenever they change, until the user interrupts it or closes the pipe.
-pub(super) async fn watch(id: &RightId, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
-    until_stopped(follow(id, frame)).await
+pub(super) async fn watch(id: &RightId, columns: &[&str], frame: &CommandFrame) -> Result<Exit, Diagnostic> {
+    until_stopped(follow(id, columns, frame)).await
 }
 
-async fn follow(id: &RightId, frame: &CommandFrame) -> Result<!, Diagnostic> {
+async fn follow(id: &RightId, columns: &[&str], frame: &CommandFrame) -> Result<!, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut primitive = cluster.holders(id).await?;
     loop {
-        output.watched(&primitive, print);
+        output.watched(&primitive, |primitive, output| print(primitive, columns, output));
         primitive = next_holders(id, &primitive, &cluster, frame).await?;
     }
 }
@@ -81,12 +93,15 @@ async fn poll(
     revision: u64,
     cluster: &Cluster,
 ) -> Result<PrimitiveWithHolders, Diagnostic> {
-    let query = RightQuery { after: Some(Revision(revision)), wait: Some(LONG_POLL), ..RightQuery::default() };
+    let (after, wait) = (Some(Revision(revision)), Some(LONG_POLL));
+    let query = RightQuery { after, wait, waiters: true, ..RightQuery::default() };
     let page = cluster.poll(rights::GET.rows().request(id, &query), LONG_POLL).await?;
     let is_unchanged = page.revision == revision && holders_of(&page).eq(holders_of(shown).take(page.holders.len()));
     if page.more && !is_unchanged { cluster.holders(id).await } else { Ok(page) }
 }
 
-fn holders_of(primitive: &PrimitiveWithHolders) -> impl Iterator<Item = &Holder> {
-    primitive.holders.iter().map(|holder| &**holder)
+/// Returns the holders for a comparison. A holder's process is read separately, and is missing if its session has just
+/// ended, so it does not count.
+fn holders_of(primitive: &PrimitiveWithHolders) -> impl Iterator<Item = Holder> {
+    primitive.holders.iter().map(|holder| Holder { process: None, ..Holder::clone(holder) })
 }

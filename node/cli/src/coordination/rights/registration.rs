@@ -61,7 +61,7 @@ impl<'a> GroupRegistration<'a> {
         ttl: Option<Duration>,
         output: &'a Output,
     ) -> Self {
-        let settings = NewSession { ttl_ms: ttl.map(millis), label: format!("member {:016x}", rand::random::<u64>()) };
+        let settings = NewSession::own(ttl.map(millis), format!("member {:016x}", rand::random::<u64>()));
         Self { cluster, group, value, settings, session: None, output }
     }
 

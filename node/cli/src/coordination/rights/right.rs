@@ -26,7 +26,7 @@ pub enum Verb {
         #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
         limit: u32,
     },
-    /// Show the holders of a lock or other primitive
+    /// Show the holders and waiters of a lock or other primitive, with their processes
     Show {
         /// Type of the primitive, such as `lock`
         kind: RightKind,
@@ -42,7 +42,9 @@ pub enum Verb {
 pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls { kind, after, limit } => list(frame, kind, after, limit).await,
-        Verb::Show { kind, name, watch: true } => holders::watch(&RightId::new(kind, name), frame).await,
+        Verb::Show { kind, name, watch: true } => {
+            holders::watch(&RightId::new(kind, name), holders::ALL_COLUMNS, frame).await
+        }
         Verb::Show { kind, name, watch: false } => {
             let right = frame.cluster()?.holders(&RightId::new(kind, name.as_str())).await?;
             if right.revision == 0 {
@@ -50,7 +52,7 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
                 return Err(Diagnostic::new(Code::NotFound, why)
                     .hint("`tenure right ls` lists the locks and other primitives in use"));
             }
-            holders::print(&right, &frame.output);
+            holders::print(&right, holders::ALL_COLUMNS, &frame.output);
             Ok(Exit::OK)
         }
     }
