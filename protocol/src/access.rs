@@ -131,7 +131,9 @@ pub fn judge_effects(access: &Access, effects: &[TaskEffect]) -> Result<(), Forb
 pub fn started_schedule(operation: &Operation) -> Option<&str> {
     let Operation::Schedule(operation) = operation else { return None };
     match operation {
-        ScheduleOperation::Run(name) | ScheduleOperation::Resume { name, .. } => Some(name),
+        ScheduleOperation::Run(name)
+        | ScheduleOperation::Resume { name, .. }
+        | ScheduleOperation::ResumeLocal { name, .. } => Some(name),
         ScheduleOperation::IfEdition { name, order, .. } => (*order != ScheduleOrder::Pause).then_some(name.as_str()),
         ScheduleOperation::Define { .. }
         | ScheduleOperation::Replace { .. }

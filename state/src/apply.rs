@@ -107,7 +107,8 @@ impl State {
                 self.observe_date(*date, previous);
                 Ok(Answer::Ok)
             }
-            Command::Ticks(due) => Ok(Answer::Count(self.tick(due, changes))),
+            Command::Ticks(due) => Ok(Answer::Count(self.tick(due, &[], changes))),
+            Command::LocalTicks(due) => Ok(Answer::Count(self.tick(&due.schedules, &due.local_times, changes))),
             Command::Archive(command) => {
                 self.tasks.change_archive(*command);
                 Ok(Answer::Ok)

@@ -40,8 +40,8 @@ use crate::numbered::numbered_in_old_form;
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, JobId, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::{Build, Version};
 use crate::{
-    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
-    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PackedOptions, PauseOperation, Purge, Put,
+    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, DueTicks, HeldVerdict, Host, JobAction, JobRef,
+    Join, LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PackedOptions, PauseOperation, Purge, Put,
     ReleaseCause, Remedy, Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, SignalWithStart,
     StepAction, Submission, TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
@@ -108,6 +108,8 @@ pub enum Command {
     Ticks(Vec<DueDates>),
     /// A decision of the leader about the archive. Answered with [`Answer::Ok`].
     Archive(ArchiveCommand),
+    /// Acts like [`Self::Ticks`], and stores the local time of each schedule's next tick.
+    LocalTicks(DueTicks),
 }
 
 /// An operation that a client can request.

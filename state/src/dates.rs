@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::calendar::Now;
 use super::tasks::features::schedules::{LeaderClock, TickSubmitter};
-use super::{Answer, ClusterChange, DueDates, NextDate, State, Step, TokenHash};
+use super::{Answer, ClusterChange, DueDates, DueTicks, LocalTime, NextDate, State, Step, TokenHash};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, UnixTime};
 
@@ -38,9 +38,9 @@ impl State {
         self.schedules.next_date()
     }
 
-    /// Lists the first dates of schedules that are due, for [`Command::Ticks`](super::Command::Ticks).
+    /// Lists the first dates of schedules that are due. The list converts into a [`Command`](super::Command).
     #[must_use]
-    pub fn due_dates(&self, now: UnixTime, cron: NextDate) -> Vec<DueDates> {
+    pub fn due_dates(&self, now: UnixTime, cron: NextDate) -> DueTicks {
         self.schedules.due(LeaderClock { now, cron, rules: self.rules() })
     }
 
@@ -75,7 +75,12 @@ impl State {
 
     /// Handles the due ticks of schedules: each one submits its task, is skipped, or waits. Returns the number of
     /// schedules that could not continue.
-    pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
+    pub(super) fn tick(
+        &mut self,
+        due: &[DueDates],
+        local_times: &[Vec<Option<LocalTime>>],
+        changes: &mut Vec<ClusterChange>,
+    ) -> u64 {
         // A tick may depend on the schedule's last *run*, the task that it has submitted last. So check that run first.
         self.review_due_runs(due, changes);
 
@@ -89,7 +94,7 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let submitter =
             &mut TickSubmitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };
-        let stuck = self.schedules.decide(due, &self.calendar, submitter);
+        let stuck = self.schedules.decide(due, local_times, &self.calendar, submitter);
 
         // Check again, because a missed tick may have to wait for a run that was just submitted.
         self.review_due_runs(due, changes);

@@ -138,9 +138,9 @@ pub use tasks::features::jobs::{
 };
 pub use tasks::features::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::features::schedules::{
-    DueDates, MAX_TICKS, Missed, NextDate, Overlap, RunSummary, RunSurvey, Schedule, ScheduleDefinition,
-    ScheduleDetails, ScheduleOperation, ScheduleOrder, ScheduleRange, ScheduleRuns, SkipReason, SkippingSchedule,
-    Skips, Timing,
+    DueDates, DueTicks, LocalTime, MAX_TICKS, Missed, NextDate, Overlap, PlannedTick, RunSummary, RunSurvey, Schedule,
+    ScheduleDefinition, ScheduleDetails, ScheduleOperation, ScheduleOrder, ScheduleRange, ScheduleRuns, SkipReason,
+    SkippingSchedule, Skips, Timing,
 };
 pub use tasks::features::uploads::{Announcement, Upload, UploadHash, UploadKey};
 pub use tasks::features::workflows::{

@@ -6,13 +6,18 @@
 //!   skipped, and matches again in an hour that is repeated.
 //! * Any other expression counts once for each of its times. A repeated time counts at its first occurrence. Skipped
 //!   times count right after the change, one second apart, because two ticks of a schedule cannot have the same time.
+//!
+//! A tick may have been computed with other time zone data. So it has its local time, and the next tick is the first
+//! match after that local time. If that match has passed already, it follows after one second. An expression that
+//! follows the real time in all hours needs no local time.
 
 use std::str::FromStr;
 
 use jiff::civil::{Date, DateTime};
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Timestamp, ToSpan as _, ZonedDateTime};
 use protocol::UnixTime;
+use protocol::state::{LocalTime, PlannedTick};
 
 use crate::zones;
 
@@ -160,7 +165,18 @@ impl Cron {
     /// Returns the first matching time after this one. `None` if there is none within eight years, in which every date
     /// comes at least once.
     pub(crate) fn next(&self, after: &ZonedDateTime) -> Option<ZonedDateTime> {
-        if self.follows_real_time { self.next_minute(after) } else { self.next_wall_clock_time(after) }
+        self.next_tick(after, None).map(|(moment, _)| moment)
+    }
+
+    /// Returns the moment and the local time of the next match. `last` is the local time of the tick at `after`.
+    fn next_tick(&self, after: &ZonedDateTime, last: Option<DateTime>) -> Option<(ZonedDateTime, Option<DateTime>)> {
+        if self.follows_real_time && last.is_none_or(|last| last == after.datetime()) {
+            let next = self.next_minute(after)?;
+            let local_time = (self.hours != ALL_HOURS).then(|| next.datetime());
+            Some((next, local_time))
+        } else {
+            self.next_wall_clock_time(after, last).map(|(next, local_time)| (next, Some(local_time)))
+        }
     }
 
     /// Searches through the minutes as they really pass, for an expression that follows the real time.
@@ -189,18 +205,21 @@ impl Cron {
 
     /// Searches through the local times that the expression names, and converts each to a moment. So each time counts
     /// once, even if a change of the clocks skips or repeats it.
-    fn next_wall_clock_time(&self, after: &ZonedDateTime) -> Option<ZonedDateTime> {
-        // A time that the clocks skip counts after the change, so the search begins some hours before `after`.
-        let begin = after.datetime().checked_sub(3.hours()).ok()?;
+    fn next_wall_clock_time(&self, after: &ZonedDateTime, last: Option<DateTime>) -> Option<(ZonedDateTime, DateTime)> {
+        let (begin, floor) = match last {
+            Some(last) => (last.checked_add(1.second()).ok()?, after.timestamp()),
+            // A time that the clocks skip counts after the change, so the search begins some hours before `after`.
+            None => (after.datetime().checked_sub(3.hours()).ok()?, Timestamp::MIN),
+        };
         let (zone, mut date) = (after.time_zone(), begin.date());
         for _ in 0..DAYS_MAX {
             if self.has_day(date) {
-                let mut last = Timestamp::MIN;
+                let mut moment = floor;
                 for time in self.times(date).filter(|time| *time >= begin) {
                     // All skipped times map to the moment of the change. Keep them one second apart.
-                    last = first_moment(time, zone)?.max(last.checked_add(1.second()).ok()?);
-                    if last > after.timestamp() {
-                        return Some(last.to_zoned_datetime(zone.clone()));
+                    moment = first_moment(time, zone)?.max(moment.checked_add(1.second()).ok()?);
+                    if moment > after.timestamp() {
+                        return Some((moment.to_zoned_datetime(zone.clone()), time));
                     }
                 }
             }
@@ -225,12 +244,15 @@ impl Cron {
     }
 }
 
-/// Returns the first date after this one that matches an expression in a time zone.
-pub fn next(expression: &str, zone: &str, after: UnixTime) -> Option<UnixTime> {
+/// Returns the first tick after this one that matches an expression in a time zone.
+pub fn next(expression: &str, zone: &str, after: PlannedTick) -> Option<PlannedTick> {
+    let timestamp = |ms: u64| Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok();
+    let ms = |time: Timestamp| u64::try_from(time.as_millisecond()).ok();
     let cron: Cron = expression.parse().ok()?;
-    let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
-    let next = cron.next(&after.to_zoned_datetime(zones::find(zone)?))?;
-    u64::try_from(next.timestamp().as_millisecond()).ok().map(UnixTime)
+    let last = after.local_time.and_then(|time| Some(Offset::UTC.to_datetime(timestamp(time.0)?)));
+    let (next, local_time) = cron.next_tick(&timestamp(after.at.0)?.to_zoned_datetime(zones::find(zone)?), last)?;
+    let local_time = local_time.and_then(|time| ms(Offset::UTC.to_timestamp(time).ok()?)).map(LocalTime);
+    Some(PlannedTick { at: UnixTime(ms(next.timestamp())?), local_time })
 }
 
 /// Returns the first moment at which the clocks of a zone show this time or a later one.
@@ -247,6 +269,8 @@ fn first_moment(time: DateTime, zone: &TimeZone) -> Option<Timestamp> {
 fn has_bit(values: u64, value: i8) -> bool {
     values >> value & 1 == 1
 }
+
+const ALL_HOURS: u64 = (1 << 24) - 1;
 
 /// The number of days after which each date has come. There may be eight years between two 29ths of February.
 const DAYS_MAX: usize = 8 * 366 + 1;
@@ -314,8 +338,11 @@ mod tests {
             for expression in read("expressions").unwrap().lines() {
                 let cron: Cron = expression.parse().unwrap();
                 let dates = std::iter::successors(cron.next(&begin), |last| cron.next(last));
-                let dates = dates.take_while(|date| *date < end);
-                runs.extend(dates.map(|date| format!("{} {expression}", date.timestamp().strftime("%H:%M"))));
+                let dates = Vec::from_iter(dates.take_while(|date| *date < end));
+                // The local times of the ticks change nothing if the rules are the same.
+                let ticks = std::iter::successors(cron.next_tick(&begin, None), |(at, time)| cron.next_tick(at, *time));
+                assert_eq!(Vec::from_iter(ticks.map(|(at, _)| at).take_while(|at| *at < end)), dates, "{expression}");
+                runs.extend(dates.iter().map(|date| format!("{} {expression}", date.timestamp().strftime("%H:%M"))));
             }
             runs.sort();
             assert_eq!(runs, read(recorded).unwrap().lines().collect::<Vec<_>>(), "{recorded}");
@@ -332,9 +359,34 @@ mod tests {
     fn a_name_and_a_date_are_enough_to_find_the_next_one() {
         // 2026-07-01 00:00 UTC is 02:00 in Berlin.
         let (summer, day) = (1_782_864_000_000, 24 * 3_600_000);
-        let after = |date| next("0 2 * * *", "Europe/Berlin", UnixTime(date));
+        let after = |date| Some(next("0 2 * * *", "Europe/Berlin", UnixTime(date).into())?.at);
         assert_eq!(after(summer - 1), Some(UnixTime(summer)));
         assert_eq!(after(summer), Some(UnixTime(summer + day)));
-        assert_eq!(next("0 2 * * *", "Nowhere", UnixTime(summer)), None);
+        assert_eq!(next("0 2 * * *", "Nowhere", UnixTime(summer).into()), None);
+    }
+
+    /// Zones with different offsets stand for versions of one zone's rules. Each digit of `plan` chooses the rules for
+    /// one tick.
+    #[test]
+    fn each_local_time_counts_once_whichever_rules_plan_the_ticks() {
+        let zones = ["UTC", "Europe/Berlin", "Pacific/Auckland"];
+        for (expression, minutes) in [
+            ("0 8,9 * * *", [480, 540, 1920, 1980, 3360]),
+            ("*/20 8 * * *", [480, 500, 520, 1920, 1940]),
+            // The clocks of Berlin skip these times on the second day.
+            ("30,45 2 * * *", [150, 165, 1590, 1605, 3030]),
+        ] {
+            let begin = "2026-03-28T00:00Z".parse::<Timestamp>().unwrap().as_millisecond().unsigned_abs();
+            for plan in 0..3_usize.pow(5) {
+                let mut tick = PlannedTick { at: UnixTime(begin), local_time: Some(LocalTime(begin)) };
+                for (digit, minute) in (0..).zip(minutes) {
+                    let later = next(expression, zones[plan / 3_usize.pow(digit) % 3], tick).unwrap();
+                    assert!(later.at > tick.at, "{expression} {plan}");
+                    assert_eq!(later.local_time, Some(LocalTime(begin + minute * 60_000)), "{expression} {plan}");
+                    tick = later;
+                }
+            }
+        }
+        assert_eq!(next("*/15 * * * *", "Europe/Berlin", UnixTime(0).into()), Some(UnixTime(900_000).into()));
     }
 }

@@ -142,6 +142,7 @@ impl Judge<'_> {
                     ScheduleOperation::Remove(_)
                     | ScheduleOperation::Pause(_)
                     | ScheduleOperation::Resume { .. }
+                    | ScheduleOperation::ResumeLocal { .. }
                     | ScheduleOperation::Run(_)
                     | ScheduleOperation::IfEdition { .. }
                     | ScheduleOperation::Tick { .. } => Ok(()),

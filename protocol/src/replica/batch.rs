@@ -160,10 +160,12 @@ impl CommandBatch {
                     proposed.waiters.push(Placed { place: commands.len(), waiter, write: write_of(command) })
                 }
                 None => {
-                    // A command without a waiting request comes from the master, except these three, which the replica
+                    // A command without a waiting request comes from the master, except these, which the replica
                     // adds itself.
-                    proposed.has_decisions |=
-                        !matches!(command, Command::Heard { .. } | Command::Ticks(_) | Command::Archive(_))
+                    proposed.has_decisions |= !matches!(
+                        command,
+                        Command::Heard { .. } | Command::Ticks(_) | Command::LocalTicks(_) | Command::Archive(_)
+                    )
                 }
             }
             commands.push(command);
@@ -216,7 +218,12 @@ fn is_urgent(command: &Command) -> bool {
         Command::Renew { .. } | Command::Heard { .. } | Command::Expire { .. } => true,
         // An early grant must stay behind the submission of its task, which is in the ordinary lane.
         Command::Master(MasterCommand::AssignSubmitted { .. }) => false,
-        Command::Master(_) | Command::Raise { .. } | Command::Date(_) | Command::Ticks(_) | Command::Archive(_) => true,
+        Command::Master(_)
+        | Command::Raise { .. }
+        | Command::Date(_)
+        | Command::Ticks(_)
+        | Command::LocalTicks(_)
+        | Command::Archive(_) => true,
         Command::Register { .. } | Command::RegisterWorker { .. } | Command::Client { .. } => false,
     }
 }
@@ -255,6 +262,7 @@ fn size_of(command: &Command) -> usize {
             | Command::Archive(_)
             | Command::Date(_) => 0,
             Command::Ticks(due) => due.iter().map(DueDates::size).sum(),
+            Command::LocalTicks(due) => due.size(),
             // An encoded id takes at most 10 bytes.
             Command::Renew { sessions } => sessions.len() * 10,
             Command::Client { operation, .. } => operation.size(),

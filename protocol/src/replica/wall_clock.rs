@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use super::Replica;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Answer, Command, NextDate, TokenHash};
+use crate::state::{Answer, Command, DueTicks, NextDate, TokenHash};
 use crate::types::{Epoch, Nanos, UnixTime};
 
 /// The progress of a node's work for schedules.
@@ -92,7 +92,7 @@ impl Replica {
 
         // Unless a list is in flight, propose one with the due dates and the corrections of a review.
         if now >= clock.busy_until {
-            let mut due = Vec::new();
+            let mut due = DueTicks::default();
             if self.state.next_date().is_some_and(|next| next <= date) {
                 due = self.state.due_dates(date, cron);
             }
@@ -103,12 +103,12 @@ impl Replica {
                 // immediately.
                 clock.review_at = if ahead.is_empty() { now + REVIEW_EVERY } else { now };
                 clock.last_reviewed = last;
-                due.extend(ahead);
+                due.schedules.extend(ahead);
             }
-            if !due.is_empty() {
+            if !due.schedules.is_empty() {
                 clock.busy_until = now + self.profile.election_timeout;
                 // If the batch is full, the dates are listed again after that time.
-                let _ = self.batch.push(Command::Ticks(due), None);
+                let _ = self.batch.push(due.into(), None);
             }
         }
 
@@ -125,7 +125,7 @@ impl Replica {
     pub(super) fn note_dates(&mut self, epoch: Epoch, command: &Command, answer: &Answer) {
         match (command, answer) {
             (Command::Date(_), _) => self.wall_clock.last_dated_epoch = epoch,
-            (Command::Ticks(_), &Answer::Count(stuck_count)) => {
+            (Command::Ticks(_) | Command::LocalTicks(_), &Answer::Count(stuck_count)) => {
                 self.wall_clock.busy_until = Nanos(0);
                 if stuck_count > 0 && self.mastering.is_some() {
                     let why = "the cluster is full, or this node cannot compute their next scheduled time";

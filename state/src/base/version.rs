@@ -56,6 +56,7 @@ impl Command {
         match self {
             Self::Raise { version } => *version,
             Self::Client { operation, .. } => operation.since(),
+            Self::LocalTicks(..) => Version::V12,
             Self::Register { .. }
             | Self::Renew { .. }
             | Self::Heard { .. }
@@ -88,7 +89,7 @@ impl Operation {
                 }
             },
             Self::Transact(transaction) => transaction.since(),
-            Self::Schedule(ScheduleOperation::IfEdition { .. })
+            Self::Schedule(ScheduleOperation::IfEdition { .. } | ScheduleOperation::ResumeLocal { .. })
             | Self::Actors(ActorOperation { action: ActorAction::RemoveEdition { .. }, .. }) => Version::V12,
             Self::Job(_, action) => action.since(),
             Self::Schedule(

@@ -27,7 +27,9 @@ impl State {
             // A new version may visit all tasks.
             Command::Raise { .. } => self.tasks.count_records(),
             Command::Renew { sessions } => sessions.len(),
-            Command::Ticks(due) => due.iter().map(|due| due.dates.len()).sum::<usize>(),
+            Command::Ticks(due) | Command::LocalTicks(crate::DueTicks { schedules: due, .. }) => {
+                due.iter().map(|due| due.dates.len()).sum::<usize>()
+            }
             _ => 0,
         }
     }

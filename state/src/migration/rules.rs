@@ -234,8 +234,8 @@ rules! {
         has_modules,
         /// A task did not remember that its process had crashed.
         records_crashes,
-        /// A client with other time zone data could move a schedule back to the tick that it had just run.
-        keeps_planned_ticks,
+        /// A tick had no local time, so a leader with other time zone data could run it again.
+        stores_local_times,
         /// An attempt could skip any stored step.
         requires_steps,
         /// The beginning of a step's code did not give the task its retries again.

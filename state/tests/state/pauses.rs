@@ -86,7 +86,7 @@ fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
     let run = world.client(Operation::Schedule(ScheduleOperation::Run(name)));
     assert!(matches!(run, Answer::Refused(Refused::Invalid(_))), "{run:?}");
     world.apply(Command::Date(first));
-    world.apply(Command::Ticks(world.state.due_dates(first, |_, _, _| None)));
+    world.apply(world.state.due_dates(first, |_, _, _| None).into());
     let schedule = schedule_in(&world.state, "s").unwrap();
     assert_eq!((schedule.skipped, schedule.next), (1, next));
 }

@@ -42,7 +42,7 @@ fn view(world: &World) -> ScheduleDetails {
 
 /// Returns the proposal of a leader at this date.
 fn proposal(world: &World, now: UnixTime) -> Command {
-    Command::Ticks(world.state.due_dates(now, |_, _, _| None))
+    world.state.due_dates(now, |_, _, _| None).into()
 }
 
 /// Lets the leader propose the ticks that are due at this date. Returns the task of the last one, if it has one.
@@ -180,7 +180,7 @@ fn an_order_for_another_edition_changes_nothing() {
     let seen = view(&world).edition;
     set(&mut world, schedule(Overlap::Queue, Missed::All), FIRST);
     let before = view(&world);
-    for late in [ScheduleOrder::Run, ScheduleOrder::Pause, ScheduleOrder::Resume(tick(1))] {
+    for late in [ScheduleOrder::Run, ScheduleOrder::Pause, ScheduleOrder::Resume(tick(1).into())] {
         let operation = late.operation("report".into(), seen);
         assert_eq!(Operation::Schedule(operation.clone()).since(), state::version::Version::V12);
         assert_eq!(order(&mut world, operation), Answer::Refused(Refusal::new(RefusalCode::SCHEDULE_CHANGED).into()));
@@ -190,7 +190,7 @@ fn an_order_for_another_edition_changes_nothing() {
     let current = |wanted: ScheduleOrder| wanted.operation("report".into(), before.edition);
     order(&mut world, current(ScheduleOrder::Pause));
     assert!(view(&world).is_paused);
-    order(&mut world, current(ScheduleOrder::Resume(tick(1))));
+    order(&mut world, current(ScheduleOrder::Resume(tick(1).into())));
     assert_eq!((view(&world).is_paused, view(&world).next), (false, tick(1)));
     order(&mut world, current(ScheduleOrder::Run));
     assert_eq!(world.summary().pending, 1);

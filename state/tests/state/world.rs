@@ -219,7 +219,7 @@ pub(super) fn schedule_in(state: &State, name: &str) -> Option<ScheduleDetails> 
 /// Returns the entry of a log of version 3 that submits all due ticks of a schedule with an interval.
 pub(super) fn due_ticks(state: &State, name: &str, now: UnixTime) -> Option<ScheduleOperation> {
     let ScheduleDetails { schedule, next: expected, .. } = schedule_in(state, name).filter(|it| !it.is_paused)?;
-    let after = |date: &UnixTime| schedule.timing.after(*date, |_, _, _| None);
+    let after = |date: &UnixTime| Some(schedule.timing.after((*date).into(), |_, _, _| None)?.at);
     let ticks = Vec::from_iter(std::iter::successors(Some(expected), after).take_while(|date| *date <= now));
     Some(ScheduleOperation::Tick { name: name.into(), expected, next: after(ticks.last()?)?, ticks })
 }

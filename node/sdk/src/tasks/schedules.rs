@@ -11,9 +11,10 @@ use std::time::SystemTime;
 use api::cron;
 use api::cron::Cron;
 use protocol::state::{
-    Answer, Operation, Query, RunSurvey, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
+    Answer, Operation, PlannedTick, Query, RunSurvey, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
     ScheduleOrder, ScheduleRange, Timing,
 };
+use protocol::version::Version;
 use protocol::{TaskId, UnixTime};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -128,14 +129,14 @@ impl Client {
 
 /// Adds a schedule, or replaces the one with this name.
 pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition) -> Result<(), Error> {
-    let next = first_tick(client, &schedule.timing)?;
-    client.change_schedule(ScheduleOperation::Define { name, schedule: Box::new(schedule), next }).await.map(drop)
+    let (next, schedule) = with_first_tick(client, schedule).await?;
+    client.change_schedule(ScheduleOperation::Define { name, schedule, next }).await.map(drop)
 }
 
 /// Stores a schedule that was read and then edited. Returns false if another client has changed it meanwhile.
 pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, Error> {
     let ScheduleDetails { name, edition, schedule, .. } = edited;
-    let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
+    let (next, schedule) = with_first_tick(client, schedule).await?;
     // The edition identifies the version that was read, and the cluster refuses the write if it is outdated. It is
     // missing if the caller's token hides a part of the schedule. The request is then sent anyway, because the token
     // may not permit it at all.
@@ -166,7 +167,7 @@ pub async fn pause(client: &Client, name: String, edition: Option<u64>) -> Resul
 
 /// Resumes a schedule, with the same condition as [`run`].
 pub async fn resume(client: &Client, name: String, edition: Option<u64>) -> Result<(), Error> {
-    let next = first_tick(client, &named(client, &name).await?.schedule.timing)?;
+    let next = first_tick(client, &named(client, &name).await?.schedule.timing).await?;
     client.change_schedule(ScheduleOrder::Resume(next).operation(name, edition)).await.map(drop)
 }
 
@@ -187,23 +188,35 @@ pub async fn runs(client: &Client) -> Result<RunSurvey, Error> {
 
 /// Returns the next scheduled times of a schedule, at most `count`, as milliseconds since 1970.
 pub fn next_ticks(schedule: &ScheduleDetails, count: usize) -> Vec<UnixTime> {
-    let after = |date: &UnixTime| schedule.schedule.timing.after_tick(*date, cron::next);
+    let after = |tick: &PlannedTick| schedule.schedule.timing.after(*tick, cron::next);
     // `u64::MAX` means that the schedule has no further scheduled time.
     let first = Some(schedule.next).filter(|next| !schedule.is_paused && next.0 < u64::MAX);
-    std::iter::successors(first, after).take(count).collect()
+    let first = first.map(|at| PlannedTick { at, local_time: schedule.local_time });
+    std::iter::successors(first, after).take(count).map(|tick| tick.at).collect()
 }
 
-/// Returns the first scheduled time of a new schedule.
-fn first_tick(client: &Client, timing: &Timing) -> Result<UnixTime, Error> {
+/// Returns the first scheduled time of a schedule, and the schedule with the local time of that tick.
+async fn with_first_tick(
+    client: &Client,
+    mut schedule: ScheduleDefinition,
+) -> Result<(UnixTime, Box<ScheduleDefinition>), Error> {
+    let first = first_tick(client, &schedule.timing).await?;
+    schedule.first_local_time = first.local_time;
+    Ok((first.at, Box::new(schedule)))
+}
+
+/// Returns the first scheduled time of a new schedule. It has a local time only if the cluster can store it.
+async fn first_tick(client: &Client, timing: &Timing) -> Result<PlannedTick, Error> {
     if let Timing::Cron { expression, zone } = timing {
         expression.parse::<Cron>().map_err(Error::Invalid)?;
         api::zones::find(zone).ok_or_else(|| {
             Error::Invalid(format!("there is no time zone `{}`; use for example Europe/Berlin", zone.escape_debug()))
         })?;
     }
-    timing
-        .after(client.backend().date(), cron::next)
-        .ok_or_else(|| Error::Invalid("the schedule has no scheduled time in the future".into()))
+    let first = timing
+        .after(client.backend().date().into(), cron::next)
+        .ok_or_else(|| Error::Invalid("the schedule has no scheduled time in the future".into()))?;
+    Ok(if first.local_time.is_none() || client.version().await? >= Version::V12 { first } else { first.at.into() })
 }
 
 /// Converts a `SystemTime` into Unix time. A time before 1970 becomes 1970.

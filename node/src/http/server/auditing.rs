@@ -107,7 +107,7 @@ fn operator_event(operation: &Operation) -> Option<AuditEvent> {
                 | ScheduleOperation::Replace { .. } => "set",
                 ScheduleOperation::Remove(_) => "remove",
                 ScheduleOperation::Pause(_) => "pause",
-                ScheduleOperation::Resume { .. } => "resume",
+                ScheduleOperation::Resume { .. } | ScheduleOperation::ResumeLocal { .. } => "resume",
                 ScheduleOperation::Run(_) | ScheduleOperation::Tick { .. } => "run",
                 ScheduleOperation::IfEdition { order, .. } => match order {
                     ScheduleOrder::Run => "run",

@@ -98,7 +98,7 @@ impl BareState {
         self.apply(&Command::Date(now));
         assert_eq!(intervals_return(&self.state, now), Ok(()));
         self.apply_aloud(&Command::Ticks(self.state.dates_ahead(None, now, |_, _, _| None).0));
-        self.apply_aloud(&Command::Ticks(self.state.due_dates(now, |_, _, _| None)));
+        self.apply_aloud(&self.state.due_dates(now, |_, _, _| None).into());
         let next = hooks::schedule(&self.state, NAME.into()).expect("a schedule").next;
         self.lines.push(format!("at {second}s: next at {}ms", next.0));
     }

@@ -24,11 +24,12 @@
 //!   between two attempts of another run, unless that other run is a workflow that has reached a step. It then keeps
 //!   the schedule's `one_per` key, which only one task may hold at a time (W13 in `docs/internals/rules.md`).
 //! * Nothing in the state computes with time zones, because nodes may have different versions of the time zone
-//!   database.
+//!   database (see `local_times`).
 
 mod details;
 mod inherited;
 mod last_skip;
+mod local_times;
 mod returns;
 mod runs;
 mod ticks;
@@ -44,18 +45,18 @@ use serde::{Deserialize, Serialize};
 pub use self::details::{ScheduleDetails, ScheduleRange};
 pub(crate) use self::last_skip::LastSkip;
 pub use self::last_skip::{SkipReason, SkippingSchedule};
+pub use self::local_times::{LocalTime, NextDate, PlannedTick};
 pub(crate) use self::returns::LeaderClock;
 pub use self::runs::{RunSummary, RunSurvey, ScheduleRuns};
 pub(crate) use self::ticks::Tally;
 use self::ticks::TickBlocker;
-pub use self::ticks::{DueDates, NextDate, Skips};
+pub use self::ticks::{DueDates, DueTicks, Skips};
 use super::plans::When;
 use crate::Step;
 use crate::answer::require;
 use crate::bounds::{MAX_KIND, QuotaShare, SCHEDULE_BYTES, check_size, full};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
-use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
@@ -100,6 +101,8 @@ numbered! {
         3 => pub on_failure: Option<Box<Hook>>,
         /// The application whose code declares the schedule, and whose deployments replace or remove it.
         4 => pub app: Option<String>,
+        /// The local time of the first tick, only in an operation that defines the schedule. The client sets it.
+        5, V12 => pub first_local_time: Option<LocalTime>,
     }
 }
 
@@ -210,6 +213,15 @@ pub enum ScheduleOperation {
         /// The order.
         order: ScheduleOrder,
     },
+    /// Acts like [`ScheduleOperation::Resume`], for a tick that has a local time.
+    ResumeLocal {
+        /// The name.
+        name: String,
+        /// Its next tick.
+        next: UnixTime,
+        /// The local time of that tick.
+        local_time: LocalTime,
+    },
 }
 
 /// An operator's order that leaves the definition of a schedule as it is.
@@ -219,8 +231,8 @@ pub enum ScheduleOrder {
     Run,
     /// See [`ScheduleOperation::Pause`].
     Pause,
-    /// See [`ScheduleOperation::Resume`]. The date is the next tick.
-    Resume(UnixTime),
+    /// See [`ScheduleOperation::Resume`]. The value is the next tick.
+    Resume(PlannedTick),
 }
 
 impl ScheduleOrder {
@@ -231,7 +243,10 @@ impl ScheduleOrder {
             (order, Some(edition)) => ScheduleOperation::IfEdition { name, edition, order },
             (Self::Run, None) => ScheduleOperation::Run(name),
             (Self::Pause, None) => ScheduleOperation::Pause(name),
-            (Self::Resume(next), None) => ScheduleOperation::Resume { name, next },
+            (Self::Resume(PlannedTick { at, local_time: None }), None) => ScheduleOperation::Resume { name, next: at },
+            (Self::Resume(PlannedTick { at, local_time: Some(local_time) }), None) => {
+                ScheduleOperation::ResumeLocal { name, next: at, local_time }
+            }
         }
     }
 }
@@ -269,6 +284,8 @@ numbered! {
         7 => pub(crate) inherited: Option<ClusterTime>,
         /// A summary of the outcomes of its runs.
         8 => pub(crate) runs: RunSummary,
+        /// The local time of the tick `next`.
+        9, V12 => pub(crate) local_time: Option<LocalTime>,
     }
 }
 
@@ -287,13 +304,15 @@ pub(crate) struct TickSubmitter<'a, 'b> {
 }
 
 impl Timing {
-    /// Returns the first tick after a date, or `None` if there is none. `cron` does this for an expression and the name
-    /// of a time zone.
+    /// Returns the first tick after a date or a tick, or `None` if there is none. `cron` does this for an expression
+    /// and the name of a time zone.
     #[must_use]
-    pub fn after(&self, date: UnixTime, cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>) -> Option<UnixTime> {
+    pub fn after(&self, tick: PlannedTick, cron: NextDate) -> Option<PlannedTick> {
         match self {
-            Self::Cron { expression, zone } => cron(expression, zone, date).filter(|next| *next > date),
-            Self::Every(span) => date.0.checked_add(u64::try_from(span.as_millis()).ok()?.max(1)).map(UnixTime),
+            Self::Cron { expression, zone } => cron(expression, zone, tick).filter(|next| next.at > tick.at),
+            Self::Every(span) => {
+                Some(UnixTime(tick.at.0.checked_add(u64::try_from(span.as_millis()).ok()?.max(1))?).into())
+            }
         }
     }
 
@@ -332,6 +351,7 @@ impl ScheduleOperation {
             | Self::Remove(name)
             | Self::Pause(name)
             | Self::Resume { name, .. }
+            | Self::ResumeLocal { name, .. }
             | Self::Run(name)
             | Self::IfEdition { name, .. }
             | Self::Tick { name, .. } => name,
@@ -347,7 +367,12 @@ impl ScheduleOperation {
             }
             // An encoded number takes at most 10 bytes.
             Self::Tick { ticks, .. } => 10 * ticks.len(),
-            Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) | Self::IfEdition { .. } => 0,
+            Self::Remove(_)
+            | Self::Pause(_)
+            | Self::Resume { .. }
+            | Self::ResumeLocal { .. }
+            | Self::Run(_)
+            | Self::IfEdition { .. } => 0,
         };
         60 + self.name().len() + more
     }
@@ -409,6 +434,20 @@ impl ScheduleRecord {
         SCHEDULE_BYTES + (name.len() + self.schedule.size()) as u64
     }
 
+    fn next_tick(&self) -> PlannedTick {
+        PlannedTick { at: self.next, local_time: self.local_time }
+    }
+
+    /// Lets a paused schedule continue at the tick that the client has computed.
+    fn resume(&mut self, first: PlannedTick) {
+        if self.is_paused {
+            let next = self.next_tick().resumed(first);
+            (self.is_paused, self.next, self.local_time) = (false, next.at, next.local_time);
+            // Keep the counts of skipped ticks, but forget what the old next tick was waiting for.
+            self.tally = Tally { skips: self.tally.skips, ..Tally::default() };
+        }
+    }
+
     /// Returns the previous run if it can overlap with a new one: it has not ended, and does not wait for an operator.
     fn running(&self, tasks: &Tasks) -> Option<TaskId> {
         // After a restore or a recovery, a task that may already have run is *in doubt*, and is held for an operator.
@@ -460,32 +499,28 @@ impl Schedules {
         operation: &ScheduleOperation,
         submitter: &mut TickSubmitter<'_, '_>,
     ) -> Result<Answer, Refused> {
-        let rules = submitter.tasks.rules;
         match operation {
             ScheduleOperation::Define { name, schedule, next } => {
-                self.set(name, (**schedule).clone(), *next, submitter.room, rules)?
+                self.set(name, (**schedule).clone(), *next, submitter.room)?
             }
             ScheduleOperation::Replace { name, edition, schedule, next } => {
                 let is_current = self.record(name)?.schedule.edition() == *edition;
                 require(is_current || is_on(Bug::ReplacesChangedSchedule), RefusalCode::SCHEDULE_CHANGED, 0)?;
-                self.set(name, (**schedule).clone(), *next, submitter.room, rules)?
+                self.set(name, (**schedule).clone(), *next, submitter.room)?
             }
             ScheduleOperation::IfEdition { name, edition, order } => {
                 require(self.record(name)?.schedule.edition() == *edition, RefusalCode::SCHEDULE_CHANGED, 0)?;
                 return self.execute(&order.operation(name.clone(), None), submitter);
             }
             ScheduleOperation::Set { name, schedule, next } => {
-                self.set(name, ScheduleDefinition::verbatim(schedule), *next, submitter.room, rules)?
+                self.set(name, ScheduleDefinition::verbatim(schedule), *next, submitter.room)?
             }
             ScheduleOperation::Remove(name) => drop(self.remove(name).ok_or(Refused::NotFound)?),
             ScheduleOperation::Pause(name) => self.change(name, |record| record.is_paused = true)?,
-            ScheduleOperation::Resume { name, next } => self.change(name, |record| {
-                if record.is_paused {
-                    (record.is_paused, record.next) = (false, record.without_repetition(*next, rules));
-                    // Keep the counts of skipped ticks, but forget what the old next tick was waiting for.
-                    record.tally = Tally { skips: record.tally.skips, ..Tally::default() };
-                }
-            })?,
+            ScheduleOperation::Resume { name, next } => self.change(name, |record| record.resume((*next).into()))?,
+            ScheduleOperation::ResumeLocal { name, next, local_time } => {
+                self.change(name, |record| record.resume(PlannedTick { at: *next, local_time: Some(*local_time) }))?
+            }
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
                 let submitted = submitter.submit(name, record.schedule.task(name, None, None))?;
@@ -505,14 +540,7 @@ impl Schedules {
 
     /// Adds a schedule, or replaces its definition and keeps its statistics. `room` is the number of bytes that may be
     /// added.
-    fn set(
-        &mut self,
-        name: &str,
-        mut schedule: ScheduleDefinition,
-        next: UnixTime,
-        room: u64,
-        rules: Rules,
-    ) -> Result<(), Refused> {
+    fn set(&mut self, name: &str, mut schedule: ScheduleDefinition, next: UnixTime, room: u64) -> Result<(), Refused> {
         if name.is_empty() {
             return Err(Refused::Invalid("a schedule needs a name".into()));
         }
@@ -520,13 +548,13 @@ impl Schedules {
         schedule.check(name)?;
         // Each tick supplies its own idempotency key.
         schedule.task.spec.once_key = None;
+        let first = PlannedTick { at: next, local_time: schedule.first_local_time.take() };
 
         let record = match self.records.get(name) {
             Some(old) => {
-                // If the timing is unchanged, the earlier next tick stays. So a tick that is due is not lost, and an
-                // interval does not begin again.
                 let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
-                let next = if has_same_timing { old.next.min(old.without_repetition(next, rules)) } else { next };
+                let PlannedTick { at: next, local_time } =
+                    if has_same_timing { old.next_tick().redefined(first) } else { first };
 
                 // Suppose that a schedule has reached its tick at 12:00, and the clock is set back to 08:00. The
                 // schedule then goes back, too, and remembers 12:00 in `returned_from`. If the clock jumps forward
@@ -538,12 +566,13 @@ impl Schedules {
                 ScheduleRecord {
                     schedule,
                     next,
+                    local_time,
                     tally: Tally { hold: None, returned_from, ..old.tally },
                     runs: RunSummary { failed_hook, ..old.runs.clone() },
                     ..(**old).clone()
                 }
             }
-            None => ScheduleRecord::new(schedule, next),
+            None => ScheduleRecord { local_time: first.local_time, ..ScheduleRecord::new(schedule, next) },
         };
 
         let old_weight = self.records.get(name).map_or(0, |old| old.weight(name));

@@ -4,7 +4,7 @@ use super::*;
 use state::access::Access;
 
 /// Stands for a cron expression that matches each full minute.
-const MINUTELY: NextDate = |_, _, date| Some(UnixTime((date.0 / 60_000 + 1) * 60_000));
+const MINUTELY: NextDate = |_, _, tick| Some(UnixTime((tick.at.0 / 60_000 + 1) * 60_000).into());
 
 const MINUTE: u64 = 60_000;
 
@@ -27,7 +27,7 @@ impl World {
         self.tell(date);
         let lists = std::iter::from_fn(|| {
             let due = [
-                self.state.due_dates(UnixTime(date), MINUTELY),
+                self.state.due_dates(UnixTime(date), MINUTELY).schedules,
                 self.state.dates_ahead(None, UnixTime(date), MINUTELY).0,
             ];
             let due = Some(due.concat()).filter(|due| !due.is_empty())?;
@@ -107,40 +107,57 @@ fn missed_dates_that_may_overlap_come_in_portions() {
     assert_eq!(world.minutes(), (1..=150).collect::<Vec<_>>());
 }
 
-#[test]
-fn a_daily_schedule_runs_once_a_day_although_the_voters_have_other_time_zone_data() {
-    const DAY: u64 = 24 * HOUR;
-    fn daily(at_ms: u64, after: UnixTime) -> Option<UnixTime> {
-        (0..).map(|day| UnixTime(DATE + day * DAY + at_ms)).find(|date| *date > after)
-    }
-    let voters: [NextDate; 2] = [|_, _, after| daily(MINUTE, after), |_, _, after| daily(HOUR + MINUTE, after)];
+/// Stands for `0 8,9 * * *` under rules by which the local time is `SHIFT` hours behind the test's clock.
+fn at_8_and_9<const SHIFT: u64>(_: &str, _: &str, after: PlannedTick) -> Option<PlannedTick> {
+    let last = after.local_time.map_or(after.at.0 - SHIFT * HOUR, |time| time.0);
+    let mut times = (0..).flat_map(|day| [8, 9].map(|hour| DATE + (day * 24 + hour) * HOUR));
+    let time = times.find(|time| *time > last)?;
+    Some(PlannedTick { at: UnixTime((time + SHIFT * HOUR).max(after.at.0 + 1_000)), local_time: Some(LocalTime(time)) })
+}
 
-    // The bits of `leaders` choose the leader of each day, and `definers` chooses the node that serves clients.
-    for (leaders, definers) in (0..16).flat_map(|leaders| [0, 0b0110, 0b1111].map(|definers| (leaders, definers))) {
-        let mut world = World::scheduled(cron(), Overlap::Parallel, Missed::All);
-        for day in 0..4_usize {
-            let (leader, definer) = (voters[(leaders >> day) & 1], voters[(definers >> day) & 1]);
-            for minutes in [1, 30, 61, 90] {
-                let now = UnixTime(DATE + day as u64 * DAY + minutes * MINUTE);
-                world.tell(now.0);
-                if minutes == 30 {
-                    let (name, next) = (String::from("s"), definer("", "", now).unwrap());
-                    let schedule = Box::new(schedule_in(&world.state, "s").unwrap().schedule);
-                    let define = ScheduleOperation::Define { name, schedule, next };
-                    assert_eq!(world.client(Operation::Schedule(define)), Answer::Ok);
-                }
-                let due = world.state.due_dates(now, leader);
-                world.apply(Command::Ticks(due));
-                if world.minutes().len() > day {
-                    let (name, next) = (String::from("s"), definer("", "", now).unwrap());
-                    world.client(Operation::Schedule(ScheduleOperation::Pause(name.clone())));
-                    world.client(Operation::Schedule(ScheduleOperation::Resume { name, next }));
-                }
+#[test]
+fn each_local_time_runs_once_although_the_voters_have_other_time_zone_data() {
+    let voters: [NextDate; 3] = [at_8_and_9::<0>, at_8_and_9::<1>, at_8_and_9::<5>];
+    let define = |world: &mut World, first: PlannedTick| {
+        let mut schedule = Box::new(ScheduleDefinition::new(cron(), task().into()));
+        (schedule.overlap, schedule.missed) = (Overlap::Parallel, Missed::All);
+        schedule.first_local_time = first.local_time;
+        let define = ScheduleOperation::Define { name: "s".into(), schedule, next: first.at };
+        assert_eq!(world.client(Operation::Schedule(define)), Answer::Ok);
+    };
+    for seed in 0..100 {
+        let (mut world, mut dice) = (World::dated(), state::dice::Dice(seed));
+        define(&mut world, dice.pick(&voters)("", "", UnixTime(DATE).into()).unwrap());
+        for minutes in (7 * 60..40 * 60).step_by(30) {
+            let now = UnixTime(DATE + minutes * MINUTE);
+            world.tell(now.0);
+            world.apply(world.state.due_dates(now, dice.pick(&voters)).into());
+            // Any voter defines the schedule again, or resumes it. A voter that is ahead would skip runs by resuming.
+            let first = dice.pick(&voters)("", "", now.into()).unwrap();
+            let local_time = first.local_time.unwrap();
+            if dice.happens(200) {
+                define(&mut world, first);
+            } else if dice.happens(200) && Some(local_time) <= schedule_in(&world.state, "s").unwrap().local_time {
+                world.client(Operation::Schedule(ScheduleOperation::Pause("s".into())));
+                let resume = ScheduleOperation::ResumeLocal { name: "s".into(), next: first.at, local_time };
+                assert_eq!(world.client(Operation::Schedule(resume)), Answer::Ok);
             }
         }
-        let days: Vec<u64> = world.minutes().iter().map(|minutes| minutes * MINUTE / DAY).collect();
-        assert_eq!(days, [0, 1, 2, 3], "{leaders:04b} {definers:04b}");
+        world.reload();
+        let days = Vec::from_iter(world.minutes().iter().map(|minutes| minutes / (24 * 60)));
+        assert_eq!(days, [0, 0, 1, 1], "seed {seed}");
     }
+}
+
+#[test]
+fn a_tick_that_must_wait_keeps_its_local_time() {
+    let mut world = World::scheduled(cron(), Overlap::Skip, Missed::All);
+    world.lead(DATE);
+    let back = UnixTime(DATE + 30 * HOUR);
+    world.tell(back.0);
+    world.apply(world.state.due_dates(back, at_8_and_9::<1>).into());
+    let ScheduleDetails { next, local_time, .. } = schedule_in(&world.state, "s").unwrap();
+    assert_eq!((next, local_time), (UnixTime(DATE + 9 * HOUR), Some(LocalTime(DATE + 8 * HOUR))));
 }
 
 #[test]
@@ -215,7 +232,7 @@ fn a_schedule_that_is_far_behind_holds_up_none_that_is_on_time() {
     let mut tick = |date: u64| {
         world.tell(date);
         let due = world.state.due_dates(UnixTime(date), MINUTELY);
-        world.apply(Command::Ticks(due));
+        world.apply(due.into());
         world.minutes().last().copied()
     };
     let back = DATE + 100_000 * MINUTE;
@@ -228,7 +245,7 @@ fn a_schedule_without_a_next_date_holds_up_no_other_and_tries_again() {
     world.set_schedule("t", every_minute(), Overlap::Skip, Missed::Once);
     world.tell(DATE + MINUTE);
     let due = world.state.due_dates(UnixTime(DATE + MINUTE), |_, _, _| None);
-    assert_eq!((world.apply(Command::Ticks(due)), world.minutes().len()), (Answer::Count(1), 1));
+    assert_eq!((world.apply(due.into()), world.minutes().len()), (Answer::Count(1), 1));
     assert_eq!(world.lead(DATE + MINUTE), 0);
     world.advance(Duration::from_secs(10));
     world.expire();

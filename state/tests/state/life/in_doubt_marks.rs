@@ -47,7 +47,7 @@ impl World {
     /// Lets the leader propose the dates that are due.
     pub(super) fn tick_at(&mut self, date: u64) {
         self.tell(date);
-        self.apply(Command::Ticks(self.state.due_dates(UnixTime(date), |_, _, _| None)));
+        self.apply(self.state.due_dates(UnixTime(date), |_, _, _| None).into());
     }
 }
 
@@ -154,7 +154,7 @@ fn an_old_backup_does_not_fill_the_cluster_with_held_tasks() {
     world.tell(date);
     for _ in 0..110 {
         let due = world.state.due_dates(UnixTime(date), |_, _, _| None);
-        world.state.apply(world.now, &Command::Ticks(due), &mut Vec::new());
+        world.state.apply(world.now, &due.into(), &mut Vec::new());
     }
     assert_eq!(world.count_held(""), 10_000);
 }

@@ -82,7 +82,9 @@ impl Naive {
         self.told.clear();
         let before = self.clone();
         let answer = match command {
-            Command::Date(_) | Command::Ticks(_) | Command::Archive(_) => panic!("these have tests of their own"),
+            Command::Date(_) | Command::Ticks(_) | Command::LocalTicks(_) | Command::Archive(_) => {
+                panic!("these have tests of their own")
+            }
             Command::Register { ttl } | Command::RegisterWorker { ttl, .. } => self.register(*ttl, &About::default()),
             Command::Client { session, seq, first_incomplete, operation } => {
                 self.request(*session, *seq, *first_incomplete, operation)

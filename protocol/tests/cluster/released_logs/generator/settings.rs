@@ -49,7 +49,7 @@ impl Generator<'_> {
             self.request(Operation::Pause(resume));
         }
         self.apply(Command::Date(self.date()));
-        let due = self.state.due_dates(self.date(), |_, _, _| None);
+        let due = self.state.due_dates(self.date(), |_, _, _| None).schedules;
         let DueDates { name, expected, dates: ticks, next, .. } = due.first()?.clone();
         let old_form = Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next });
         self.apply(Command::Ticks(due)).or_else(|| self.request(old_form))

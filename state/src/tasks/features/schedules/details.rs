@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RunSummary, ScheduleDefinition, ScheduleRecord, Schedules, Skips};
+use super::{LocalTime, RunSummary, ScheduleDefinition, ScheduleRecord, Schedules, Skips};
 use crate::Refused;
 use crate::bounds::{MAX_KEY, MAX_KIND, check_size, fitting_page, page_len};
 use crate::numbered::numbered;
@@ -36,6 +36,8 @@ numbered! {
         /// The hash of its definition, which a caller sends back to replace exactly this definition. It is `None` for a
         /// reader that does not get the whole definition.
         7 => pub edition: Option<u64>,
+        /// The local time of its next tick.
+        8, V12 => pub local_time: Option<LocalTime>,
     }
 }
 
@@ -104,6 +106,7 @@ impl ScheduleRecord {
             skips,
             runs,
             edition: Some(self.schedule.edition()),
+            local_time: self.local_time,
             ..required_fields
         }
     }

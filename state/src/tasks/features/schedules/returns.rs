@@ -71,7 +71,7 @@ impl LeaderClock {
         if record.is_paused || !self.is_ahead(timing, record.next) {
             return None;
         }
-        let Timing::Every(interval) = timing else { return timing.after(self.now, self.cron) };
+        let Timing::Every(interval) = timing else { return Some(timing.after(self.now.into(), self.cron)?.at) };
         let (first_ms, interval_ms) = (self.now.0 + 1, u64::try_from(interval.as_millis()).ok()?.max(1));
         Some(UnixTime(first_ms + (record.next.0 - first_ms) % interval_ms + self.tolerance(timing).shift_ms))
     }
@@ -80,7 +80,7 @@ impl LeaderClock {
     /// that is ahead by that error would have found an earlier tick.
     fn is_ahead(self, timing: &Timing, next: UnixTime) -> bool {
         let latest_tolerated = UnixTime(self.now.0.saturating_add(self.tolerance(timing).error_ms));
-        next > latest_tolerated && timing.after(latest_tolerated, self.cron).is_some_and(|after| after < next)
+        next > latest_tolerated && timing.after(latest_tolerated.into(), self.cron).is_some_and(|after| after.at < next)
     }
 
     fn tolerance(self, timing: &Timing) -> Tolerance {

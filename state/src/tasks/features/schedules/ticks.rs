@@ -19,8 +19,8 @@
 //!
 //! These rare cases also appear here:
 //!
-//! * Another node has computed the next date with other time zone data, for example as 15:47 where the leader finds
-//!   16:47. The date runs as it is stored, and *stands for* the leader's nearest date, which does not run as well.
+//! * Another node has computed the next date with other time zone data. So a date has a *local time*, after which the
+//!   leader continues (see `local_times`).
 //! * A leader's clock was a year ahead, so the schedule's next date is in the next year. Once the clock is corrected,
 //!   the leader proposes a *return*, which moves the schedule back (see `returns`).
 //! * This cluster was restored or recovered, and the original cluster may have run a date already. That date is *in
@@ -42,18 +42,24 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AHEAD_MS, LATE_MS, LeaderClock, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleOrder, ScheduleRecord,
-    Schedules, SkipReason, TickSubmitter, Timing,
+    AHEAD_MS, LATE_MS, LeaderClock, LocalTime, MAX_TICKS, Missed, Overlap, PlannedTick, ScheduleOperation,
+    ScheduleOrder, ScheduleRecord, Schedules, SkipReason, TickSubmitter, Timing,
 };
 use crate::calendar::TOLERANCE_MS;
-use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::InDoubtMark;
 use crate::types::{ClusterTime, TaskId, UnixTime};
-use crate::{Calendar, Refused};
+use crate::{Calendar, Command, Refused};
 
-/// A function that returns the first date of a cron expression in a time zone after a date.
-pub type NextDate = fn(&str, &str, UnixTime) -> Option<UnixTime>;
+/// The leader's proposal for several schedules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DueTicks {
+    /// The due dates of each schedule.
+    pub schedules: Vec<DueDates>,
+    /// For the schedule with the same index, the local times of its `dates` and then of its `next`. The list ends after
+    /// the last schedule that has any.
+    pub local_times: Vec<Vec<Option<LocalTime>>>,
+}
 
 /// A proposal with the due dates of one schedule. It changes nothing unless the schedule's next date is `expected`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -104,6 +110,24 @@ pub(super) enum TickBlocker {
     Behind(TaskId),
 }
 
+impl DueTicks {
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let local_times = self.local_times.iter().map(|times| 1 + 10 * times.len());
+        self.schedules.iter().map(DueDates::size).chain(local_times).sum()
+    }
+}
+
+impl From<DueTicks> for Command {
+    fn from(due: DueTicks) -> Self {
+        if due.local_times.is_empty() { Self::Ticks(due.schedules) } else { Self::LocalTicks(due) }
+    }
+}
+
+/// The due dates of one schedule, and their local times as in [`DueTicks::local_times`].
+type ListedDates = (DueDates, Vec<Option<LocalTime>>);
+
 impl DueDates {
     /// Returns an upper bound of the encoded size, in bytes.
     pub fn size(&self) -> usize {
@@ -116,37 +140,38 @@ impl DueDates {
     }
 
     /// Lists the dates of a schedule that are due. Also returns the number of dates that were computed.
-    fn of(name: &str, record: &ScheduleRecord, clock: LeaderClock) -> (Self, usize) {
+    fn of(name: &str, record: &ScheduleRecord, clock: LeaderClock) -> (ListedDates, usize) {
         // The clock has jumped forward again after a return. Skip the dates that were handled before that return.
         if let Some(next) = clock.date_before_return(record) {
-            return (Self::move_only(name, record, next), 0);
+            return ((Self::move_only(name, record, next), Vec::new()), 0);
         }
-        let LeaderClock { now, cron, .. } = clock;
+        let LeaderClock { now, cron, rules } = clock;
         let (timing, runs_all_missed) = (&record.schedule.timing, record.schedule.missed == Missed::All);
         let late_before = UnixTime(now.0.saturating_sub(LATE_MS));
 
         // Unless the schedule runs all missed dates, the late ones are only counted, in `passed`. For an interval, they
         // are counted by division.
-        let (mut next, mut passed) = (record.next, 0);
+        let (mut next, mut passed) = (record.next_tick(), 0);
         if let (Timing::Every(span), false) = (timing, runs_all_missed) {
-            next = timing.skip_to(late_before, next);
-            passed = (next.0 - record.next.0) / u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
+            next.at = timing.skip_to(late_before, next.at);
+            passed = (next.at.0 - record.next.0) / u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
         }
 
         // Walk through the remaining due dates. A late date leaves the list only when a later one is added, so the
         // most recent date always stays in it.
-        let (mut dates, mut computed) = (VecDeque::new(), 0);
-        while next <= now && dates.len() < MAX_TICKS && computed < COMPUTED_MAX {
-            // Only the stored date can come from another node.
-            let after = if next == record.next { timing.after_tick(next, cron) } else { timing.after(next, cron) };
-            let Some(after) = after else { break };
-            if !runs_all_missed && dates.pop_front_if(|date| *date < late_before).is_some() {
+        let (mut dates, mut computed) = (VecDeque::<PlannedTick>::new(), 0);
+        while next.at <= now && dates.len() < MAX_TICKS && computed < COMPUTED_MAX {
+            let Some(after) = timing.after(next, cron) else { break };
+            if !runs_all_missed && dates.pop_front_if(|date| date.at < late_before).is_some() {
                 passed += 1;
             }
             dates.push_back(std::mem::replace(&mut next, after));
             computed += 1;
         }
-        (Self { name: name.to_owned(), expected: record.next, passed, dates: dates.into(), next }, computed)
+        let has_local_times = next.local_time.is_some() && rules.stores_local_times();
+        let local_times = dates.iter().chain([&next]).filter(|_| has_local_times).map(|date| date.local_time).collect();
+        let dates = dates.iter().map(|date| date.at).collect();
+        ((Self { name: name.to_owned(), expected: record.next, passed, dates, next: next.at }, local_times), computed)
     }
 
     /// Returns true if the dates are in order, and none is in the future.
@@ -155,27 +180,6 @@ impl DueDates {
         self.dates.len() <= MAX_TICKS
             && self.dates.is_sorted_by(|one, other| one < other)
             && self.dates.iter().all(|date| (self.expected..self.next).contains(date) && has_come(date))
-    }
-}
-
-impl Timing {
-    /// Returns the tick that follows a stored one, which may have been computed with other time zone data.
-    #[must_use]
-    pub fn after_tick(&self, tick: UnixTime, cron: NextDate) -> Option<UnixTime> {
-        self.after(tick.max(self.own_tick(tick, cron)), cron)
-    }
-
-    /// Returns the tick for which a stored one stands: the nearest one that `cron` finds, and the later of two.
-    fn own_tick(&self, tick: UnixTime, cron: NextDate) -> UnixTime {
-        let Self::Cron { .. } = self else { return tick };
-        let before = |ms: u64| UnixTime(tick.0.saturating_sub(ms));
-        let later = self.after(before(1), cron).filter(|later| later.0.abs_diff(tick.0) <= ZONE_SHIFT_MAX_MS);
-        if later == Some(tick) {
-            return tick;
-        }
-        let reach_ms = later.map_or(ZONE_SHIFT_MAX_MS + 1, |later| later.0.abs_diff(tick.0));
-        let nearer = std::iter::successors(self.after(before(reach_ms), cron), |date| self.after(*date, cron));
-        nearer.take_while(|date| *date < tick).last().or(later).unwrap_or(tick)
     }
 }
 
@@ -188,25 +192,33 @@ impl Schedules {
     /// Lists the earliest due dates of all schedules, as many as fit into one command.
     ///
     /// Schedules that are far behind have their own budget, so they do not delay the schedules that are on time.
-    pub(crate) fn due(&self, clock: LeaderClock) -> Vec<DueDates> {
+    pub(crate) fn due(&self, clock: LeaderClock) -> DueTicks {
         // The index is sorted by date and name. With the empty name, this key divides the late dates from the others.
         let boundary = (UnixTime(clock.now.0.saturating_sub(LATE_MS)), Arc::default());
         let on_time = self.ticks.range(boundary.clone()..).take_while(|(next, _)| *next <= clock.now);
-        [self.list(on_time, clock), self.list(self.ticks.range(..boundary), clock)].concat()
+        let listed = self.list(on_time, clock).into_iter().chain(self.list(self.ticks.range(..boundary), clock));
+        let (schedules, mut local_times): (Vec<_>, Vec<_>) = listed.unzip();
+        local_times.truncate(local_times.iter().rposition(|times| !times.is_empty()).map_or(0, |last| last + 1));
+        DueTicks { schedules, local_times }
     }
 
     /// Lists the due dates of the first of these schedules, until one budget is used up.
-    fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
-        let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
+    fn list<'a>(
+        &'a self,
+        ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>,
+        clock: LeaderClock,
+    ) -> Vec<ListedDates> {
+        let (mut all, mut dates, mut computed) = (Vec::<ListedDates>::new(), 0, 0);
         // Many schedules have the same cron expression, and after an outage each would compute the same long list. So
         // a list is computed once and then copied. The key of this cache is everything that `DueDates::of` depends on,
         // and the value is the index of the computed list in `all`.
         let mut list_index_by_timing = BTreeMap::new();
-        for (next, name) in ticks {
+        for (_, name) in ticks {
             if dates >= DATES_MAX || computed >= COMPUTED_MAX {
                 break;
             }
             let record = &self.records[name];
+            let next = record.next_tick();
             let list_index = match &record.schedule.timing {
                 Timing::Cron { expression, zone } => *list_index_by_timing
                     .entry((expression, zone, next, record.schedule.missed == Missed::All, record.tally.returned_from))
@@ -214,12 +226,12 @@ impl Schedules {
                 Timing::Every(_) => all.len(),
             };
             // The index `all.len()` means that there is no list to copy.
-            let (due, newly_computed) = match all.get(list_index) {
-                Some(same) => (DueDates { name: name.to_string(), ..same.clone() }, 0),
+            let (listed, newly_computed) = match all.get(list_index) {
+                Some((same, times)) => ((DueDates { name: name.to_string(), ..same.clone() }, times.clone()), 0),
                 None => DueDates::of(name, record, clock),
             };
-            (dates, computed) = (dates + due.dates.len().max(1), computed + newly_computed);
-            all.push(due);
+            (dates, computed) = (dates + listed.0.dates.len().max(1), computed + newly_computed);
+            all.push(listed);
         }
         all
     }
@@ -228,16 +240,21 @@ impl Schedules {
     pub(crate) fn decide(
         &mut self,
         all: &[DueDates],
+        local_times: &[Vec<Option<LocalTime>>],
         calendar: &Calendar,
         submitter: &mut TickSubmitter<'_, '_>,
     ) -> u64 {
         let Some(now) = calendar.date_of(submitter.step.time) else { return 0 };
         let mut stuck = 0;
-        for due in all {
+        for (index, due) in all.iter().enumerate() {
             let Some(mut record) = self.record(&due.name).ok().filter(|record| record.expects(due, now)) else {
                 continue;
             };
             record.decide(due, now, calendar, submitter);
+            if record.next != due.expected {
+                let mut times = due.dates.iter().chain([&due.next]).zip(local_times.get(index).into_iter().flatten());
+                record.local_time = times.find(|(date, _)| **date == record.next).and_then(|(_, time)| *time);
+            }
             stuck += u64::from(matches!(record.tally.hold, Some(TickBlocker::Until(_))));
             self.insert(due.name.as_str().into(), record);
         }
@@ -250,8 +267,9 @@ impl Schedules {
         let (ScheduleOperation::Define { next, .. }
         | ScheduleOperation::Replace { next, .. }
         | ScheduleOperation::Set { next, .. }
-        | ScheduleOperation::IfEdition { order: ScheduleOrder::Resume(next), .. }
-        | ScheduleOperation::Resume { next, .. }) = operation
+        | ScheduleOperation::IfEdition { order: ScheduleOrder::Resume(PlannedTick { at: next, .. }), .. }
+        | ScheduleOperation::Resume { next, .. }
+        | ScheduleOperation::ResumeLocal { next, .. }) = operation
         else {
             return Ok(());
         };
@@ -290,16 +308,6 @@ impl Schedules {
 }
 
 impl ScheduleRecord {
-    /// Returns the next date to store when a client defines the same timing again or resumes the schedule, and has
-    /// computed `next`. A date shortly after the last one may be that same date under other time zone data, so it does
-    /// not move the schedule back.
-    pub(super) fn without_repetition(&self, next: UnixTime, rules: Rules) -> UnixTime {
-        let follows_closely = |last: UnixTime| last < next && next.0 - last.0 <= ZONE_SHIFT_MAX_MS;
-        let is_cron = matches!(self.schedule.timing, Timing::Cron { .. });
-        let may_repeat = is_cron && self.last_tick.is_some_and(follows_closely);
-        if may_repeat && rules.keeps_planned_ticks() { next.max(self.next) } else { next }
-    }
-
     /// Returns true if the proposal fits the schedule's current state, and is not outdated. The schedule may have been
     /// paused, blocked or changed since the leader read it. Only a return may move a blocked schedule.
     pub(super) fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
@@ -407,10 +415,6 @@ const DATES_MAX: usize = 256;
 /// The maximum number of dates that are computed for one schedule. It is also the budget of computed dates for one
 /// list.
 const COMPUTED_MAX: usize = 2_000;
-
-/// The greatest difference between two versions of a time zone's rules that is recognised, in milliseconds. Countries
-/// usually move their clocks by one hour.
-const ZONE_SHIFT_MAX_MS: u64 = 3 * 3_600_000;
 
 /// The time after which a schedule that could not continue tries again.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
