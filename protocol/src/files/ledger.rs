@@ -10,6 +10,9 @@
 //! its files, which get new retries. The ledger only keeps these records; the state machine asks it which files are
 //! `due`, and does the copying.
 //!
+//! An output whose `keep` period has ended is *evictable*. It has a partner too, but a short disk may remove either
+//! copy, so it raises no alarm and is copied after all other files.
+//!
 //! A `FileId` is the name of a file, and a `FileRef` adds its length and its hash. A *log* is what an attempt has
 //! printed.
 //!
@@ -25,7 +28,7 @@ use super::{FileId, FileRef, Intent, PeerProcess};
 use crate::Nanos;
 use crate::backoff::Backoff;
 
-/// The needed files of a node.
+/// The files of a node that must have a partner.
 #[derive(Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<FileId, FileLedgerEntry>,
@@ -49,6 +52,7 @@ struct FileLedgerEntry {
     file: FileRef,
     /// True if the length and the hash come from the result of the file's task, and not only from another node.
     is_in_result: bool,
+    is_evictable: bool,
     partner: Option<Partner>,
     /// True if the partner has the file durably, so that this node may leave.
     is_durable: bool,
@@ -65,8 +69,10 @@ impl Ledger {
     /// Adds a file unless it is known or damaged.
     pub(super) fn enter(&mut self, file: FileRef, now: Nanos) {
         if self.file(file.id).is_none() && !self.is_damaged(file.id) {
-            self.entries
-                .insert(file.id, FileLedgerEntry { file, is_in_result: false, partner: None, is_durable: false });
+            self.entries.insert(
+                file.id,
+                FileLedgerEntry { file, is_in_result: false, is_evictable: false, partner: None, is_durable: false },
+            );
             self.schedule(file.id, now, GRACE);
         }
     }
@@ -79,6 +85,16 @@ impl Ledger {
             self.enter(file, now);
         }
         self.entries.entry(file.id).and_modify(|entry| entry.is_in_result = true);
+    }
+
+    /// Notes whether the record of a file's task allows its eviction. A file that is needed again leaves the ledger, to
+    /// be entered anew, because its partner may have evicted the copy.
+    pub(super) fn set_evictable(&mut self, id: FileId, is_evictable: bool) {
+        match self.entries.get_mut(&id) {
+            Some(entry) if is_evictable => entry.is_evictable = true,
+            Some(entry) if entry.is_evictable => self.release(id),
+            _ => {}
+        }
     }
 
     /// Removes a file that needs no partner any more, with its retry. A mark of damage stays.
@@ -155,14 +171,14 @@ impl Ledger {
         BTreeSet::from_iter(due).into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Counts the outputs that have no partner after one failed retry, or after [`SOLE_AFTER`]. This node may have the
-    /// only copy of them, which raises an alarm.
+    /// Counts the needed outputs that have no partner after one failed retry, or after [`SOLE_AFTER`]. This node may
+    /// have the only copy of them, which raises an alarm.
     pub(super) fn sole_outputs(&self, time: Nanos) -> usize {
         let overdue = self.retries.iter().filter(|(_, retry)| retry.failures > 0 || retry.since + SOLE_AFTER <= time);
-        overdue.filter(|(id, _)| !id.is_log() && self.partner(**id).is_none()).count()
+        overdue.filter(|(id, _)| !id.is_log() && !self.is_evictable(**id) && self.partner(**id).is_none()).count()
     }
 
-    /// Returns true if a file is needed, and has no partner that is good enough for this intent.
+    /// Returns true if a file is known, and has no partner that is good enough for this intent.
     pub(super) fn lacks_partner(&self, id: FileId, intent: Intent) -> bool {
         self.entries.get(&id).is_some_and(|it| it.partner.is_none() || (intent == Intent::Leave && !it.is_durable))
     }
@@ -182,6 +198,10 @@ impl Ledger {
 
     pub(super) fn is_in_result(&self, id: FileId) -> bool {
         self.entries.get(&id).is_some_and(|entry| entry.is_in_result)
+    }
+
+    pub(super) fn is_evictable(&self, id: FileId) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.is_evictable)
     }
 
     pub(super) fn is_damaged(&self, id: FileId) -> bool {

@@ -30,6 +30,8 @@ pub struct FileRetention {
     pub stage: TaskStage,
     /// True if its outputs may be evicted, for example because its client has saved them.
     pub is_evictable: bool,
+    /// True if a client has its outputs, so that they need no second copy.
+    pub is_received: bool,
     /// True if the task runs a command. Only the result of such a task can name files.
     pub is_command: bool,
 }
@@ -50,14 +52,15 @@ impl FileRecords {
     }
 
     /// Adds the record of a task. Its files last as long as the record, but may be evicted once the retention period
-    /// (`keep`) has passed and only the archive has the task.
+    /// (`keep`) has passed.
     ///
     /// The exception is a task whose client has acknowledged the outcome. Its files are deleted at the end of that
     /// period, because the outputs of a long `map` would otherwise displace files that no client has fetched.
     pub fn add_task(&mut self, task: &TaskDetails) {
         let is_command = task.definition.spec.kind == EXEC;
         if !(task.is_past_keep && task.is_acknowledged) {
-            let retention = FileRetention { stage: task.stage, is_evictable: task.is_output_evictable(), is_command };
+            let (is_evictable, is_received) = (task.is_output_evictable(), task.is_acknowledged || task.is_delivered);
+            let retention = FileRetention { stage: task.stage, is_evictable, is_received, is_command };
             self.tasks.insert(task.task, retention);
         }
     }

@@ -182,7 +182,7 @@ impl StepContext<'_> {
     pub(super) fn note_vanished(&mut self, sought: &[FileId], found: &[DiskFile]) {
         let found = BTreeSet::from_iter(found.iter().map(|file| file.id));
         for &id in sought.iter().filter(|id| !found.contains(id)) {
-            if !id.is_log() && self.ledger.file(id).is_some() {
+            if !id.is_log() && self.ledger.file(id).is_some() && !self.ledger.is_evictable(id) {
                 self.suspects.add(id.task());
             }
             self.ledger.forget(id);
@@ -203,9 +203,14 @@ impl StepContext<'_> {
         Request::Change { moves: Vec::new(), deletions }
     }
 
-    /// Returns the needed files among these.
-    pub(super) fn needed_files(&self, ids: impl IntoIterator<Item = FileId>) -> Vec<FileRef> {
+    /// Returns the files among these that are in the ledger.
+    pub(super) fn known_files(&self, ids: impl IntoIterator<Item = FileId>) -> Vec<FileRef> {
         ids.into_iter().filter_map(|id| self.ledger.file(id)).collect()
+    }
+
+    /// Like `known_files`, but without the evictable ones.
+    pub(super) fn needed_files(&self, ids: impl IntoIterator<Item = FileId>) -> Vec<FileRef> {
+        self.known_files(ids.into_iter().filter(|id| !self.ledger.is_evictable(*id)))
     }
 
     /// Stops counting on the partners that are down or have restarted, so that their files get new partners. The same

@@ -4,7 +4,7 @@
 //!
 //! * The record of the first task has expired. Its file is needless, and is deleted.
 //! * The record of the second task allows eviction. Its file becomes *spare*: it moves to the directory from which any
-//!   writer may evict files when the disk gets short.
+//!   writer may evict files when the disk gets short. Unless a client has received it, it also stays in the ledger.
 //! * The result of the third task names its file. The file enters the *ledger*, the node's list of the files that it
 //!   must keep, each with its *partner*, the place of its second copy.
 //!
@@ -154,13 +154,15 @@ impl FileCheck {
                 None => self.needless.push(file.id),
                 // The file stays on the disk, but needs no partner, so `release` takes it out of the ledger. If the
                 // task is waiting, the file is from an earlier attempt.
-                Some(record) if record.is_evictable || record.stage == TaskStage::Pending => cx.ledger.release(file.id),
-                // `is_in_result` is true if an earlier check has already found the file in the result.
-                Some(record) if record.stage.is_final() && !cx.ledger.is_in_result(file.id) => {
-                    self.unmatched.push(file);
+                Some(record) if record.is_received || record.stage == TaskStage::Pending => cx.ledger.release(file.id),
+                Some(record) => {
+                    cx.ledger.set_evictable(file.id, record.is_evictable);
+                    // The attempt of a running task may still write, or its outcome may be in flight. `is_in_result` is
+                    // true if an earlier check has already found the file in the result.
+                    if record.stage.is_final() && !cx.ledger.is_in_result(file.id) {
+                        self.unmatched.push(file);
+                    }
                 }
-                // The attempt of a running task may still write, or its outcome may be in flight.
-                Some(_) => {}
             },
         }
     }
@@ -184,9 +186,16 @@ impl FileCheck {
     /// be damaged.
     fn enter_if_complete(&mut self, file: DiskFile, recorded: FileRef, cx: &mut StepContext<'_>) {
         if file.bytes == recorded.bytes {
-            cx.ledger.enter_from_result(recorded, cx.now);
+            self.enter(recorded, cx);
         } else if !cx.ledger.is_damaged(file.id) {
             self.doubtful.push(recorded);
+        }
+    }
+
+    fn enter(&self, file: FileRef, cx: &mut StepContext<'_>) {
+        cx.ledger.enter_from_result(file, cx.now);
+        if self.records.tasks.get(&file.id.task()).is_some_and(|record| record.is_evictable) {
+            cx.ledger.set_evictable(file.id, true);
         }
     }
 
@@ -197,7 +206,7 @@ impl FileCheck {
             let is_intact = self.doubtful.contains(&file);
             cx.note_verified(file.id, is_intact);
             if is_intact {
-                cx.ledger.enter_from_result(file, cx.now);
+                self.enter(file, cx);
             }
         }
     }

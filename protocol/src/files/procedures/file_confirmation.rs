@@ -22,7 +22,8 @@
 //! # Invariants
 //!
 //! * A leaving node is no partner: it takes no file and confirms none (O3).
-//! * A node confirms a file to a partner only when it cannot be evicted, and to a leaving node only when it is durable.
+//! * A node confirms a needed file to a partner only when it cannot be evicted, and to a leaving node only when it is
+//!   durable.
 //! * A node neither takes nor confirms a file of a task that it knows to be erased.
 //! * A caller that counts copies is told that a file is absent only if the store has responded (O9).
 
@@ -141,7 +142,8 @@ impl FileConfirmation {
                 Some(local) => {
                     // The caller will rely on this copy, so it must leave the directory of evictable files. It is
                     // there, for example, if this node has cached an upload for its own commands.
-                    if local.dir == OutputDir::Spare && !mutants::is_on(Bug::ConfirmsEvictableCopies) {
+                    let stays_spare = self.intent == Intent::Pair && cx.ledger.is_evictable(file.id);
+                    if local.dir == OutputDir::Spare && !stays_spare && !mutants::is_on(Bug::ConfirmsEvictableCopies) {
                         moves.push((file.id, OutputDir::Copies));
                     }
                     self.keep(file, cx);

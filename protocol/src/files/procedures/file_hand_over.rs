@@ -28,7 +28,7 @@ use super::partner_search::PartnerSearch;
 use super::repair::PartnerProbe;
 use super::{NO_VOTER, Next, Procedure, StepContext, take_front};
 use crate::client::Consistency;
-use crate::files::{BATCH, DiskFile, Effect, FileRef, Intent, MaintenancePass, OutputDir, Request, Response};
+use crate::files::{BATCH, DiskFile, Effect, FileId, FileRef, Intent, MaintenancePass, OutputDir, Request, Response};
 
 /// Hands over the needed files and the task history, and reports the outputs that remain. Task logs are handed over
 /// too, but a log that remains does not keep the node from leaving.
@@ -64,9 +64,12 @@ enum HandOverStage {
     CountingUnchecked,
     /// Waits until a voter has fetched the task history.
     GivingHistory,
-    /// Copies each file to a third node, to replace the copy on this one. This comes last, because a shutdown may run
-    /// out of time.
+    /// Copies each needed file to a third node, to replace the copy on this one. This comes late, because a shutdown
+    /// may run out of time.
     MakingExtraCopies,
+    /// Gives away the evictable files that have no partner. The partner of any other one copies it after this node has
+    /// left. A file that remains does not keep the node from leaving.
+    GivingEvictable,
 }
 
 impl Procedure for FileHandOver {
@@ -124,6 +127,7 @@ impl Procedure for FileHandOver {
                 self.copy_next_batch(cx)
             }
             HandOverStage::MakingExtraCopies => self.copy_next_batch(cx),
+            HandOverStage::GivingEvictable => self.give_next_evictable_batch(cx),
         }
     }
 }
@@ -182,11 +186,22 @@ impl FileHandOver {
         self.enter(HandOverStage::GivingHistory, Next::Ask(Request::HandOverHistory))
     }
 
-    /// Makes extra copies of the next batch. After the last batch, it ends the hand-over.
+    /// Makes extra copies of the next batch. After the last batch, it continues with the evictable files.
     fn copy_next_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
         let batch = take_front(&mut self.remaining, BATCH);
         if !batch.is_empty() {
             return self.enter(HandOverStage::MakingExtraCopies, Next::call(ExtraCopies::new(batch)));
+        }
+        let is_sole = |id: &FileId| cx.ledger.is_evictable(*id) && cx.ledger.lacks_partner(*id, Intent::Pair);
+        self.remaining = cx.known_files(cx.ledger.ids().into_iter().filter(is_sole)).into();
+        self.give_next_evictable_batch(cx)
+    }
+
+    /// Gives the next batch of evictable files away. After the last batch, it ends the hand-over.
+    fn give_next_evictable_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
+        let batch = take_front(&mut self.remaining, BATCH);
+        if !batch.is_empty() {
+            return self.enter(HandOverStage::GivingEvictable, Next::call(PartnerSearch::new(batch, Intent::Leave)));
         }
         cx.voters.release_drains();
         self.obstacle.take().map_or(Next::DONE, Next::fail)

@@ -83,7 +83,7 @@ impl Procedure for Repair {
 
             // In both kinds of repair, the `FileCheck` of a batch has ended with the files that stay on the disk.
             Response::Files(kept) => {
-                let batch = cx.needed_files(kept.iter().map(|file| file.id));
+                let batch = cx.known_files(kept.iter().map(|file| file.id));
                 self.batch = Some(batch.clone());
                 Next::call(PartnerSearch::new(batch, self.intent))
             }
@@ -108,7 +108,12 @@ impl Repair {
         // `ranked_voters` lists the other voters that are up. Its argument only affects their order.
         let has_destination = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
         if has_destination {
-            self.due = cx.ledger.due(cx.now + within).into();
+            let due = cx.ledger.due(cx.now + within);
+            let (evictable, needed): (Vec<_>, Vec<_>) = due.into_iter().partition(|id| cx.ledger.is_evictable(*id));
+            // There may be the evictable files of days. One batch in each run does not hold up the needed files of the
+            // next. A short disk is about to evict them, and a node that has requested a repair does not wait for them.
+            let evictable_max = if self.is_requested || self.intent == Intent::Leave { 0 } else { BATCH };
+            self.due = needed.into_iter().chain(evictable.into_iter().take(evictable_max)).collect();
         }
         self.check_next_batch()
     }

@@ -17,7 +17,10 @@ impl World {
         }
         if self.disk(at).space != DiskSpace::Ample {
             let spare = self.disk(at).files.iter().filter(|(_, copy)| copy.dir == OutputDir::Spare).map(|(id, _)| *id);
-            Vec::from_iter(spare).into_iter().for_each(|id| self.remove_file(at, id, "evicts"));
+            for id in Vec::from_iter(spare) {
+                self.files.laws.evicted.insert(id);
+                self.remove_file(at, id, "evicts");
+            }
             self.feed_files(at, Input::Shortage);
         }
     }
@@ -61,7 +64,7 @@ impl World {
         }
     }
 
-    /// Lets a user read, acknowledge or erase an output, or upload a file.
+    /// Lets a user read, acknowledge or erase an output, or upload a file. The `keep` period of a task may end.
     fn use_files(&mut self, at: usize) {
         if self.dice.happens(15) && self.files.all.len() < FILES_MAX && self.disk(at).space != DiskSpace::Full {
             self.upload_file(at);
@@ -75,6 +78,7 @@ impl World {
             0..10 => self.read_file(at, file.id),
             10..12 => self.write_cluster(at, Operation::Acknowledge(vec![task])),
             12..14 => self.write_cluster(at, Operation::Erase(vec![task])),
+            14..16 => _ = self.files.past_keep.insert(task),
             _ => {}
         }
     }

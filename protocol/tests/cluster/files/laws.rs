@@ -15,6 +15,8 @@ pub(super) struct Evidence {
     pub(super) copied: BTreeSet<FileId>,
     /// The files of which any copy was damaged.
     pub(super) damaged: BTreeSet<FileId>,
+    /// The files of which a short disk has evicted any copy.
+    pub(super) evicted: BTreeSet<FileId>,
     /// The files whose last copy was deleted before their task had a result, each with a description of that step.
     deleted_early: BTreeMap<FileId, String>,
 }
@@ -184,9 +186,13 @@ impl World {
             if stays { &mut staying } else { &mut others }.push(at);
         }
         for &file in self.files.all.values() {
+            let is_elsewhere = others.iter().any(|at| self.disk(*at).files.contains_key(&file.id));
             if !self.is_needed(file.id) {
                 self.check_deleted(file.id, &staying)?;
-            } else if !others.iter().any(|at| self.disk(*at).files.contains_key(&file.id)) {
+                if !is_elsewhere && self.outlasts_keep(file.id) {
+                    self.check_second_place(file.id, &staying)?;
+                }
+            } else if !is_elsewhere {
                 self.check_protected(file, &staying)?;
             }
         }
@@ -208,16 +214,20 @@ impl World {
     /// Checks that a needed file has two places or is counted (O2), and that it is reported if and only if it is lost
     /// (O9).
     fn check_protected(&self, FileRef { id, .. }: FileRef, nodes: &[usize]) -> Verdict {
-        let holders = Vec::from_iter(nodes.iter().copied().filter(|at| self.disk(*at).keeps(id)));
-        let is_stored = self.files.store.contains(&id);
-        let is_lost = holders.is_empty() && !is_stored;
+        let is_lost = !nodes.iter().any(|at| self.disk(*at).keeps(id)) && !self.files.store.contains(&id);
         let is_reported = nodes.iter().filter_map(|at| self.machine(*at)).any(|machine| machine.has_lost(id.task()));
         if id.kind != FileKind::Upload && is_lost != is_reported {
             return Err(format!("O9 {id} is lost: {is_lost}, and is reported as lost: {is_reported}"));
         }
+        self.check_second_place(id, nodes)
+    }
+
+    /// Checks that a file that is not lost has two places, or is counted (O2).
+    fn check_second_place(&self, id: FileId, nodes: &[usize]) -> Verdict {
+        let holders = Vec::from_iter(nodes.iter().copied().filter(|at| self.disk(*at).keeps(id)));
         let voters = &self.check.oracle.state.roster().voters;
         let is_voter = |at: &usize| voters.contains(&self.hosts[*at].id);
-        if is_lost || is_stored || (holders.len() > 1 && holders.iter().any(is_voter)) {
+        if holders.is_empty() || self.files.store.contains(&id) || (holders.len() > 1 && holders.iter().any(is_voter)) {
             return Ok(());
         }
         let has_store = self.options.files.is_some_and(|load| load.has_store);
@@ -242,6 +252,16 @@ impl World {
         }
     }
 
+    /// Returns true for an output that no client has, whose `keep` period has ended, and whose copies were neither
+    /// evicted nor damaged.
+    fn outlasts_keep(&self, id: FileId) -> bool {
+        let is_named = |task: &TaskDetails| self.named_output(task).flatten().is_some_and(|(_, file)| file.id == id);
+        let Evidence { evicted, damaged, .. } = &self.files.laws;
+        self.task_details(id.task()).is_some_and(|task| task.is_past_keep && !task.is_delivered && is_named(&task))
+            && !evicted.contains(&id)
+            && !damaged.contains(&id)
+    }
+
     /// Returns true if the store or any disk has an intact copy that is more than a cache.
     pub(super) fn exists(&self, id: FileId) -> bool {
         self.files.store.contains(&id) || self.hosts.iter().any(|host| host.disk.files.keeps(id))
@@ -249,7 +269,7 @@ impl World {
 
     fn task_details(&self, task: TaskId) -> Option<TaskDetails> {
         let answer = self.check.oracle.state.query(&Query::Details(vec![task], TaskPart::View));
-        Vec::<Option<TaskDetails>>::try_from(answer).ok()?.pop()?
+        Vec::<Option<TaskDetails>>::try_from(answer).ok()?.pop()?.map(|task| self.aged(task))
     }
 
     fn erased_tasks(&self) -> BTreeSet<TaskId> {

@@ -52,6 +52,8 @@ pub struct FileWorld {
     all: BTreeMap<FileId, FileRef>,
     /// The uploads that have a record.
     uploads: BTreeMap<TaskId, FileRef>,
+    /// The tasks whose `keep` period counts as ended. These runs have no archive, which would say so.
+    past_keep: BTreeSet<TaskId>,
     store: BTreeSet<FileId>,
     is_store_down: bool,
     /// True if lookups in the store time out, although no node has recorded a fault yet.

@@ -292,11 +292,17 @@ impl World {
     fn records(&self, tasks: &[TaskId], uploads: &[TaskId], found: Vec<Option<TaskDetails>>) -> Response {
         assert!(found.len() > tasks.len(), "all tasks of a run fit into one answer");
         let mut records = FileRecords::default();
-        found[..tasks.len()].iter().flatten().for_each(|task| records.add_task(task));
+        found[..tasks.len()].iter().flatten().for_each(|task| records.add_task(&self.aged(task.clone())));
         // Every simulated task stands for a command.
         records.tasks.values_mut().for_each(|task| task.is_command = true);
         records.uploads = uploads.iter().filter_map(|id| Some((*id, *self.files.uploads.get(id)?))).collect();
         Response::Records(records)
+    }
+
+    /// Marks a task whose `keep` period counts as ended. An acknowledged one would lose its record instead.
+    pub(super) fn aged(&self, mut task: TaskDetails) -> TaskDetails {
+        task.is_past_keep = self.files.past_keep.contains(&task.task) && task.stage.is_final() && !task.is_acknowledged;
+        task
     }
 
     fn results(&self, tasks: &[TaskId], found: Vec<Option<TaskDetails>>) -> Response {

@@ -22,6 +22,7 @@ impl World {
             ["upload", name] => self.upload_file(host(name)),
             ["cache", name] => self.cache_file(host(name), self.newest_file()),
             ["damage", name] => self.damage_file(host(name), self.newest_file()),
+            ["end-keep"] => self.files.past_keep.extend(self.files.all.keys().map(|id| id.task())),
             ["read", name] => self.read_file(host(name), self.newest_file()),
             ["hand-over", name] => self.order_pass(host(name), MaintenancePass::HandOver),
             ["erase", name] => self.order_pass(host(name), MaintenancePass::Erase),
