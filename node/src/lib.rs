@@ -299,12 +299,32 @@ pub use self::zookeeper::ZooKeeperPort;
 
 /// Durable actors: one actor for each key, whose state the cluster stores. Begin with [`#[actor]`](macro@actor).
 pub mod actor {
+    /// Lets the messages of a sharded actor or a singleton travel between nodes.
+    ///
+    /// ```
+    /// #[derive(tenure::actor::Message)]
+    /// enum Room {
+    ///     Say(String),
+    ///     #[rpc]
+    ///     Count(ractor::RpcReplyPort<u64>),
+    /// }
+    /// ```
+    ///
+    /// A variant with a reply port needs `#[rpc]`. Fields and replies must implement ractor's `BytesConvertable`.
+    ///
+    /// The encoding is the same as with `ractor_cluster::RactorClusterMessage`, which works too. But the reply ports of
+    /// that macro close only at their timeout, and not as soon as the caller stops waiting.
+    #[cfg(feature = "ractor-0-16")]
+    pub use macros::Message;
     pub use protocol::MessageId;
     pub use protocol::state::{
         ActorCounts, ActorFailure, ActorKindView, ActorLine, ActorRetry, ActorState, ActorView, DeadLetter,
     };
     #[doc(hidden)]
     pub use sdk::actors::expansion;
+    #[cfg(feature = "ractor-0-16")]
+    #[doc(hidden)]
+    pub use sdk::actors::plain::derived;
     pub use sdk::actors::{
         ActorError, ActorKind, ActorMethods, Address, Call, CallError, DurableActor, MethodCall, MethodError, Pending,
         Turn,

@@ -8,6 +8,8 @@ mod hanging_singletons;
 mod hosts;
 #[cfg(feature = "ractor-0-16")]
 mod lost_sessions;
+#[cfg(feature = "ractor-0-16")]
+mod messages;
 mod methods;
 #[cfg(feature = "ractor-0-16")]
 mod sharded;

@@ -1,6 +1,7 @@
 //! The parts that singletons and sharded actors share. Both run ordinary ractor actors of the application.
 
 mod context;
+pub mod derived;
 pub(super) mod envelope;
 pub(super) mod family;
 pub(super) mod guarded;
