@@ -197,6 +197,10 @@ pub enum Error {
         /// The time that the message waited.
         waited: Duration,
     },
+    /// A sharded actor or a singleton had taken the call and kept its reply port, and then stopped in order to move to
+    /// another node. Nothing has failed, and a new call reaches the next instance.
+    #[error("the actor has moved to another node before it replied")]
+    ActorMoved,
 }
 
 /// The reason why a task finished without a result.
@@ -248,7 +252,7 @@ impl Error {
         match self {
             Self::NoQuorum { maybe_applied, .. } | Self::SessionExpired { maybe_applied } => *maybe_applied,
             Self::Partly { why, .. } => why.maybe_applied(),
-            Self::NoReply { .. } | Self::UnreadableReply(_) | Self::PartlyRetried { .. } => true,
+            Self::NoReply { .. } | Self::ActorMoved | Self::UnreadableReply(_) | Self::PartlyRetried { .. } => true,
             Self::Actor(failure) => matches!(failure, ActorFailure::Unanswered(_)),
             _ => false,
         }
@@ -264,6 +268,7 @@ impl Error {
                 | Self::Busy
                 | Self::MailboxFull
                 | Self::ActorUnavailable { .. }
+                | Self::ActorMoved
                 | Self::Job(JobRefusal::Busy)
                 | Self::NoHost(_)
                 | Self::NoReply { .. }
@@ -401,7 +406,7 @@ impl From<Error> for Diagnostic {
             Error::Quota(_) => Code::Quota,
             Error::Task(_) | Error::Actor(_) => Code::TaskFailed,
             Error::NoHost(_) => Code::UnknownKind,
-            Error::NoReply { .. } => Code::Deadline,
+            Error::NoReply { .. } | Error::ActorMoved => Code::Deadline,
             Error::Partly { why, .. } | Error::PartlyRetried { why, .. } => Self::from((**why).clone()).code,
             Error::Denied(_) => Code::Forbidden,
             // The command line of every release takes `NotFound` for a loss, and runs the command again.
