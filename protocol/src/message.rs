@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::durable::Payload;
 use crate::history::Span;
-use crate::replica::ClockMessage;
+use crate::replica::{ClockMessage, Departure};
 use crate::state::{Answer, Command};
 use crate::{archive, client, consensus, founding, image, master, wire, worker};
 
@@ -49,6 +49,8 @@ pub enum Body {
     Leads(Span),
     /// Replica to replica: the dates by their wall clocks.
     Clock(ClockMessage),
+    /// Replica to replica, since version 12: the progress of a shutdown.
+    Departure(Departure),
 }
 
 /// The priority class of a message. Each link has one flow-control window per class.
@@ -87,7 +89,7 @@ impl Body {
                 MessageClass::Control
             }
             Self::ToWorker(master::ToWorker::Welcome { .. }) => MessageClass::Control,
-            Self::Founding(_) | Self::Leads(_) | Self::Clock(_) => MessageClass::Control,
+            Self::Founding(_) | Self::Leads(_) | Self::Clock(_) | Self::Departure(_) => MessageClass::Control,
             Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => MessageClass::Bulk,
             Self::Image(_) | Self::Archive(_) => MessageClass::Control,
             Self::Response(client::Response {

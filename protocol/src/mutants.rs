@@ -201,6 +201,10 @@ state::deliberate_bugs! {
     EvictsOnlyCopies,
     /// Never looks for the outputs that were lost with a node (O9).
     NeverAudits,
+    /// Lets a voter that shuts down count on the voters from which it has heard nothing (F47).
+    ReliesOnSilentVoters,
+    /// Lets a voter that shuts down also wait for the nodes that have finished (F47).
+    AwaitsFinishedNodes,
     /// Opens a link to a peer with another history, such as a clone from a drill (F45).
     ComparesNoHistories,
     /// Lets voters elect a leader without a committed entry that a linked peer has named (E13).

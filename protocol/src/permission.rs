@@ -14,7 +14,7 @@
 use crate::access::{Access, ClientRole, judge};
 use crate::client::Request;
 use crate::message::Body;
-use crate::replica::ClockMessage;
+use crate::replica::{ClockMessage, Departure};
 use crate::types::NodeId;
 use crate::worker::{FromOutside, ToMaster};
 use crate::{archive, consensus, founding, image, master};
@@ -104,6 +104,10 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
         Body::Clock(message) => match message {
             ClockMessage::Date { .. } => true,
             ClockMessage::Ask { .. } => false,
+        },
+        Body::Departure(departure) => match departure {
+            Departure::Working | Departure::Finished => true,
+            Departure::Staying => false,
         },
         Body::Response(_) | Body::Leads(_) => false,
     }

@@ -20,6 +20,7 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
         Body::Founding(message) => LocalInput::Replica(replica::Input::Founding { from, message }),
         Body::Leads(span) => LocalInput::Replica(replica::Input::Leads { from, span }),
         Body::Clock(message) => LocalInput::Replica(replica::Input::Clock { from, message }),
+        Body::Departure(departure) => LocalInput::Replica(replica::Input::Departure { from, incarnation, departure }),
         Body::ToWorker(message) => LocalInput::Worker(worker::Input::Message { from, message }),
         Body::ToMaster(message) => LocalInput::Master(master::Input::Message { from, incarnation, message }),
         Body::ToOutside(to, message) => {

@@ -4,9 +4,10 @@
 //! tasks. Most methods here only return a handle to one of the parts. `assembly` starts the parts, and the end of this
 //! file has the steps of a graceful shutdown.
 //!
-//! `shutdown_after` has the order of that shutdown. First, `leave` transfers leadership and ends the attempts. Then the
-//! caller's last work runs, and the router waits until other processes have stopped sending frames of sharded actors to
-//! this node or through it. Finally, the client ends its sessions, and the actors stop.
+//! `shutdown_after` has the order of that shutdown. First, `leave` transfers leadership, ends the attempts, and stays
+//! while other leaving nodes need this voter. Then the caller's last work runs, and the router waits until other
+//! processes have stopped sending frames of sharded actors to this node or through it. Finally, the client ends its
+//! sessions, and the actors stop.
 
 mod assembly;
 mod copy_check;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::effects::LocalInput;
-use protocol::replica::Status;
+use protocol::replica::{Departure, Status};
 use protocol::{Incarnation, NodeId, replica, worker};
 use tokio::sync::watch;
 
@@ -29,7 +30,7 @@ pub(crate) use self::assembly::client_config;
 use self::assembly::{RuntimeParts, begin, end};
 pub use self::handles::{MembershipFeed, StatusReader, Traces, WorkerFeed};
 pub use self::settings::{NoteFiles, Settings, StartError, Storage, Transport};
-use self::succession::{await_quorum_of, hand_over};
+use self::succession::{await_quorum_of, hand_over, stay_while_needed};
 use crate::Boxed;
 use crate::actor_thread::{ActorThread, Frozen};
 use crate::client::ClientHandle;
@@ -175,6 +176,12 @@ impl NodeRuntime {
         async move { fatal.raised().await }
     }
 
+    /// Tells the voters that this node begins to shut down. If they shut down too, they keep the quorum alive until
+    /// [`Self::shutdown`] has ended the attempts of this node.
+    pub fn announce_shutdown(&self) {
+        self.parts.outbound.deliver(LocalInput::Replica(replica::Input::Depart(Departure::Working)));
+    }
+
     /// Takes no new work, and waits at most `drain` for running attempts. Everything else keeps running until
     /// [`Self::shutdown`], which also explains `quorum_gone`.
     pub async fn finish_attempts(&self, drain: Duration, quorum_gone: impl Future<Output = ()>) {
@@ -187,7 +194,8 @@ impl NodeRuntime {
     /// Stops the node gracefully.
     ///
     /// If the node leads, it first transfers its leadership. Then it takes no new work, waits at most `drain` for
-    /// running attempts, stops the rest, and ends its sessions and links.
+    /// running attempts, and stops the rest. A voter stays for the rest of `drain` while other nodes that shut down
+    /// need it. Finally, the node ends its sessions and links.
     ///
     /// `quorum_gone` resolves when so many voters have left the cluster that no quorum can form again. From then on the
     /// node still waits for running attempts, but not for a new leader or for a response.
@@ -236,8 +244,10 @@ impl NodeRuntime {
     }
 }
 
-/// Transfers leadership, ends the work of this node, and returns when the master knows.
+/// Transfers leadership, ends the work of this node, and returns when the master knows and no other node needs it.
 async fn leave(parts: &RuntimeParts, drain: Duration) {
+    let began = tokio::time::Instant::now();
+    let time_left = || drain.saturating_sub(began.elapsed());
     // `hand_over` transfers leadership, and returns the nodes that have responded to this leader.
     let mut followers = hand_over(parts).await;
     if !drain_worker(parts, drain).await {
@@ -247,10 +257,14 @@ async fn leave(parts: &RuntimeParts, drain: Duration) {
         // timeout. The limit here is longer, and ends the wait if the thread of the actors is blocked.
         let _ = tokio::time::timeout(worker::LAST_WORDS + parts.timeout * 2, is_idle.wait_for(|idle| *idle)).await;
     }
+    parts.outbound.deliver(LocalInput::Replica(replica::Input::Depart(Departure::Finished)));
+    stay_while_needed(parts, time_left()).await;
     // This node may still lead, or lead again, because no other node could take over. So the transfer is tried again.
     followers.extend(hand_over(parts).await);
     // If this node left too early, the next leader could lose its quorum.
     await_quorum_of(parts, &followers).await;
+    // Other nodes may have begun to shut down meanwhile.
+    stay_while_needed(parts, time_left()).await;
 }
 
 /// Stops the worker from taking new work. Returns true if its attempts have ended in time, and the master knows it.

@@ -1,10 +1,11 @@
-//! Leadership transfer during a shutdown: the leader passes its role to another voter, and keeps running until that
-//! voter has a quorum without it.
+//! The quorum during a shutdown: a voter keeps running while other nodes that shut down need it. A leader passes its
+//! role to another voter, and keeps running until that voter has a quorum without it.
 //!
 //! A stopping node first calls `hand_over`, and later `await_quorum_of` with its result. `RuntimeParts` has the handles
 //! of the node's actors. In it, `timeout` is the election timeout, and `mastership` publishes the node's present role.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use protocol::client::{CallWork, Consistency};
 use protocol::effects::{LocalInput, Role};
@@ -14,6 +15,22 @@ use tokio::time::{sleep, timeout};
 
 use super::StatusReader;
 use super::assembly::RuntimeParts;
+
+/// Waits for at most `time` while other nodes that shut down need this voter for their quorum (F47 in
+/// `docs/internals/rules.md`).
+pub(super) async fn stay_while_needed(parts: &RuntimeParts, time: Duration) {
+    let reader = StatusReader { election: parts.election.clone() };
+    let wait = async {
+        let mut has_waited = false;
+        while reader.status().await.is_some_and(|status| status.is_needed) {
+            if !std::mem::replace(&mut has_waited, true) {
+                tracing::info!(target: "actors::host", "this voter stays until the other leaving nodes have finished");
+            }
+            sleep(NEED_POLL).await;
+        }
+    };
+    let _ = timeout(time, wait).await;
+}
 
 /// Transfers leadership if this node leads, so that the cluster is hardly interrupted. Returns the other nodes that
 /// have responded to this leader. If none of them can lead, each of two tries takes a little longer than an election
@@ -28,8 +45,8 @@ pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
             return followers;
         }
         let status = StatusReader { election: parts.election.clone() }.status().await;
-        // `heard` lists the voters that respond to this leader, including itself. A transfer needs another one.
-        let Some(status) = status.filter(|status| status.heard.len() >= 2) else { return followers };
+        let Some(status) = status.filter(|status| !status.successors.is_empty()) else { return followers };
+        // `heard` lists the voters that respond to this leader, including itself.
         followers.extend(status.heard.into_iter().filter(|node| *node != parts.node));
         parts.outbound.deliver(LocalInput::Replica(replica::Input::Transfer { to: None }));
         let _ = timeout(parts.timeout * 5 / 4, mastership.wait_for(|now| now.role != Role::Leader)).await;
@@ -47,7 +64,7 @@ pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
 /// lose its quorum, and no session could be renewed until another election had passed through that slow disk.
 pub(super) async fn await_quorum_of(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) {
     let wait = async {
-        while !followers.is_empty() && is_needed(parts, followers).await {
+        while !followers.is_empty() && successor_lacks_quorum(parts, followers).await {
             sleep(parts.timeout / 10).await;
         }
     };
@@ -56,7 +73,7 @@ pub(super) async fn await_quorum_of(parts: &RuntimeParts, followers: &BTreeSet<N
 
 /// Returns true if this node should keep running: its linked former followers could form a quorum, but the new leader
 /// does not yet hear from a quorum of them.
-async fn is_needed(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) -> bool {
+async fn successor_lacks_quorum(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) -> bool {
     let Some(status) = StatusReader { election: parts.election.clone() }.status().await else { return false };
     // True if the former followers that meet the condition are a majority of the voters.
     let is_quorum = |condition: &dyn Fn(&NodeId) -> bool| {
@@ -73,6 +90,9 @@ async fn is_needed(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) -> bool {
         _ => true,
     }
 }
+
+/// The interval at which a voter that stays checks whether it is still needed.
+const NEED_POLL: Duration = Duration::from_millis(10);
 
 /// The longest time for which a former leader stays, in election timeouts.
 const STAY_TIMEOUTS_MAX: u32 = 6;

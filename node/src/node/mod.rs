@@ -253,7 +253,8 @@ impl Node {
     /// others, and leaves the cluster. Meanwhile it transfers its stored outputs to the voters.
     ///
     /// The attempts may need the node's durable actors and singletons, so these move to other nodes after that wait.
-    /// They get the rest of `drain`, and up to two seconds more if the attempts have used it up.
+    /// They get the rest of `drain`, and at least its last two seconds. If several nodes shut down together, the voters
+    /// that the quorum needs stay within `drain` until all of these nodes have done so.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
@@ -321,10 +322,8 @@ impl std::fmt::Debug for Node {
 }
 
 /// Delivers the messages that a node has buffered for sharded actors, and hands the actors that it hosts over to other
-/// nodes. Its attempts end first, because they may need these actors.
-///
-/// This comes before the leadership transfer. If all nodes stop together, the quorum would not outlast that transfer,
-/// and the singletons of the leader could not stop gracefully.
+/// nodes. Its attempts end first, because they may need these actors. This is the first step of a shutdown, so it also
+/// announces the shutdown.
 ///
 /// `is_cluster_stopping` returns a future that ends once no quorum is possible, so that further waiting is useless.
 pub(crate) async fn drain_actors<F: Future<Output = ()>>(
@@ -337,9 +336,12 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
 ) {
     let began = std::time::Instant::now();
     let time_left = || drain.saturating_sub(began.elapsed());
+    node_runtime.announce_shutdown();
     // `joining` is `None` if the node hosts no actors.
     if hosts.joining().is_some() {
-        node_runtime.finish_attempts(drain, is_cluster_stopping()).await;
+        // The actors must stop within `drain`, because voters that shut down together with this node stay no longer.
+        // Attempts that are still running then get the rest of `drain` afterwards.
+        node_runtime.finish_attempts(drain - LAST_TURNS_TIME.min(drain / 2), is_cluster_stopping()).await;
 
         // Sharded actors get half of the remaining time for their messages. The other half is for their `post_stop`
         // methods. The last argument is the future at whose end `finish_work` gives up: after that time, or when the
@@ -368,7 +370,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
     sdk::actors::sharded::flush_all(client, tokio::time::timeout(time_left(), is_cluster_stopping())).await;
 }
 
-/// Time for the last turns of actors, if the attempts have used up the drain time.
+/// The time that actors get to stop, however long the attempts take.
 const LAST_TURNS_TIME: Duration = Duration::from_secs(2);
 
 /// Interval between two checks while the node is not ready.

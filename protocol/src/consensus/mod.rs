@@ -515,7 +515,17 @@ impl Consensus {
     /// Returns true if this node is a voter or learner in the newest configuration that it knows.
     #[must_use]
     pub fn is_member(&self) -> bool {
-        !self.is_dismissed() && self.conf().is_some_and(|conf| quorum::holds(conf, self.node))
+        !self.is_dismissed() && self.has_member(self.node)
+    }
+
+    /// Returns true if a node is a voter or learner in the configuration in force.
+    pub(crate) fn has_member(&self, node: NodeId) -> bool {
+        self.conf().is_some_and(|conf| quorum::holds(conf, node))
+    }
+
+    /// Returns true if the voters that meet a condition are a quorum of the configuration in force.
+    pub(crate) fn is_quorum(&self, is_met: impl Fn(NodeId) -> bool) -> bool {
+        self.conf().is_some_and(|conf| quorum::reached(conf, |voter| u64::from(is_met(voter))) == 1)
     }
 
     /// Returns true if this node has accepted a genesis.

@@ -144,6 +144,11 @@ impl Consensus {
         self.transfer_target_among(|_| true)
     }
 
+    /// Returns the best transfer target among the nodes for which `is_fit` returns true.
+    pub(crate) fn transfer_target_of(&self, is_fit: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        self.transfer_target_among(|peer| is_fit(peer.node))
+    }
+
     /// Returns the best transfer target among the followers for which `is_fit` returns true.
     pub(super) fn transfer_target_among(&self, is_fit: impl Fn(&FollowerProgress) -> bool) -> Option<NodeId> {
         let conf = self.conf().filter(|_| self.role == Role::Leader)?;

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AppliedEntry, ClockMessage, WrongClock};
+use super::{AppliedEntry, ClockMessage, Departure, WrongClock};
 use crate::client::{Request, Response};
 use crate::history::{History, Span};
 use crate::master::WorkerRenewal;
@@ -68,6 +68,15 @@ pub enum Input {
         from: NodeId,
         /// The message.
         message: ClockMessage,
+    },
+    /// A message from another replica about its shutdown.
+    Departure {
+        /// The authenticated sender.
+        from: NodeId,
+        /// The incarnation of the sender.
+        incarnation: Incarnation,
+        /// The progress of its shutdown.
+        departure: Departure,
     },
     /// The store has finished work on an image.
     ImageDone(image::ImageWorkDone),
@@ -132,6 +141,8 @@ pub enum Input {
     /// This node is about to stop. From here on, it starts an election only if the cluster has had no leader for long,
     /// and it is no transfer target. It keeps a leadership that it has until it is told to transfer it.
     Leave,
+    /// The shutdown of this node has made this progress. [`Status::is_needed`] says when the node may exit (F47).
+    Depart(Departure),
     /// The master of this epoch has stopped, as the replica has requested before a leadership transfer.
     Surrendered {
         /// Its epoch.
@@ -256,6 +267,10 @@ pub struct Status {
     pub learners: Vec<NodeId>,
     /// On the leader: the voters that answered within the election timeout.
     pub heard: Vec<NodeId>,
+    /// On the leader: the other voters in `heard`, except those that should not take over because they shut down.
+    pub successors: Vec<NodeId>,
+    /// True if this node has finished its work in a shutdown, but other nodes that shut down still need its vote (F47).
+    pub is_needed: bool,
     /// The last entry that was removed from this node's log. The log begins after it.
     pub log_base: u64,
     /// The last entry in this node's own snapshot, zero if it has none.

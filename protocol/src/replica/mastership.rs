@@ -68,7 +68,8 @@ impl Replica {
 
     /// Asks consensus to transfer leadership to `to`, or else to a voter that consensus chooses.
     pub(super) fn on_transfer(&mut self, now: Nanos, to: Option<NodeId>, effects: &mut Effects) {
-        let Some(to) = to.or_else(|| self.consensus.transfer_target()) else {
+        let Some(to) = to.or_else(|| self.consensus.transfer_target_of(|node| self.departures.may_succeed(node)))
+        else {
             return effects.note("no leadership transfer: no other voter has answered recently");
         };
         // `context` is a new number that identifies this request to consensus.

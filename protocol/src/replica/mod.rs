@@ -68,6 +68,7 @@ pub use recovery::{RecoveredIdentity, Remembered, Unrecoverable};
 pub use restoration::SavedState;
 pub use task_times::{Durations, Stats, TaskTimes};
 pub use voters::clocks::{ClockMessage, WrongClock};
+pub use voters::departures::Departure;
 pub use voters::reconcile::REPLACE_AFTER;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +108,7 @@ use snapshots::snapshot_sender::SnapshotSender;
 use upgrade::Raising;
 use voters::catch_up::CatchUp;
 use voters::clocks::Clocks;
+use voters::departures::Departures;
 use voters::histories::Histories;
 use voters::known_nodes::{GossipMember, KnownNodes};
 use voters::reconcile::AnnouncedMaster;
@@ -300,6 +302,8 @@ pub struct Replica {
     histories: Histories,
     /// The wall clocks of this node and its peers.
     clocks: Clocks,
+    /// The shutdowns of this node and of its peers.
+    departures: Departures,
     /// The progress of the work for schedules.
     wall_clock: WallClock,
     /// The reason why the node's own snapshot cannot be read, until it is published.
@@ -403,6 +407,7 @@ impl Replica {
             older_peers: BTreeMap::new(),
             histories,
             clocks: Clocks::default(),
+            departures: Departures::default(),
             wall_clock: WallClock::default(),
             unreadable,
             scratch: Vec::new(),
@@ -457,6 +462,9 @@ impl Replica {
             }
             Input::Leads { from, span } => self.on_leads(now, from, span, effects),
             Input::Clock { from, message } => self.on_clock(now, from, message, effects),
+            Input::Departure { from, incarnation, departure } => {
+                self.on_departure(from, incarnation, departure, effects);
+            }
             Input::Image { from, message } => self.on_image(now, from, message, effects),
             Input::Archive { from, message } => self.on_archive(from, message),
             // The store has finished some work on an image.
@@ -488,6 +496,7 @@ impl Replica {
             Input::Transfer { to } => self.on_transfer(now, to, effects),
             // This node is about to stop, so it should not become the leader.
             Input::Leave => self.consensus.leave(),
+            Input::Depart(departure) => self.depart(departure),
             // The master has stopped, so a leadership transfer can continue.
             Input::Surrendered { epoch } => self.step_consensus(now, consensus::Input::Surrendered { epoch }, effects),
             // The master's grants for tasks whose submissions are still in the batch, so that both share one entry.
@@ -507,6 +516,7 @@ impl Replica {
             Input::PeerHistory { node, history } => self.on_peer_history(now, node, &history, effects),
             Input::LinkUp { node, incarnation } => {
                 self.known_nodes.link_up(node, incarnation);
+                self.departures.link_up(node, incarnation);
                 self.announce_master(Some(node), effects);
                 self.ask_for_date(now, node, effects);
                 self.founding.link_up(now, node);
@@ -550,7 +560,9 @@ impl Replica {
         let wants_commits = self.blocking_queries.wants_commits() || tree_wants_commits || now < self.hosting_until;
         self.consensus.want_commits(wants_commits);
 
-        // Report changes of this node's role in the log and of the cluster version, and answer roster queries.
+        // Report a shutdown, changes of this node's role in the log and of the cluster version, and answer roster
+        // queries.
+        self.announce_departure(now, effects);
         self.publish_part(effects);
         self.check_catch_up();
         self.end_roll_calls(now, effects);
@@ -578,12 +590,15 @@ impl Replica {
             .min(self.snapshot_sender.next_deadline())
             .min(self.frozen_states.next_deadline())
             .min(self.wall_clock.next_deadline())
+            .min(self.departures.next_deadline())
     }
 
     /// Returns what this node knows of the cluster.
     #[must_use]
     pub fn status(&self, now: Nanos) -> Status {
         let conf = self.consensus.conf().filter(|_| self.part() != Part::Outside);
+        let heard = self.consensus.heard(now);
+        let may_succeed = |node: &NodeId| *node != self.node && self.departures.may_succeed(*node);
         Status {
             cluster: self.cluster(),
             role: self.consensus.role(),
@@ -601,7 +616,9 @@ impl Replica {
             part: self.part(),
             voters: conf.map_or_else(Vec::new, |conf| conf.voters.clone()),
             learners: conf.map_or_else(Vec::new, |conf| conf.learners.clone()),
-            heard: self.consensus.heard(now),
+            successors: heard.iter().copied().filter(may_succeed).collect(),
+            heard,
+            is_needed: self.is_needed(),
             log_base: self.consensus.base().index.0,
             snapshot: self.consensus.snapshot().map_or(0, |last| last.index.0),
             fetching: self.local_snapshots.fetching(),
@@ -683,6 +700,7 @@ impl Replica {
     fn on_link_down(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         self.observe_broken_link(node);
         self.older_peers.remove(&node);
+        self.departures.forget(node);
         self.blocking_queries.forget(node);
         self.founding.link_down(node);
         self.known_nodes.link_down(now, node);

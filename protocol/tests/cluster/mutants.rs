@@ -242,6 +242,12 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
         "I0",
         include_str!("scripts/versions/v1_the_session_of_an_earlier_process_proves_nothing.txt"),
     ),
+    (Machine(AwaitsFinishedNodes), "F47", include_str!("scripts/cluster/f47_a_full_stop_keeps_its_quorum.txt")),
+    (
+        Machine(ReliesOnSilentVoters),
+        "F47",
+        include_str!("scripts/cluster/f47_two_voters_do_not_rely_on_each_other.txt"),
+    ),
     (Machine(GoodbyeNamesNothing), "I5", include_str!("scripts/cluster/f8_a_goodbye_names_what_has_run.txt")),
     (Machine(ArchivesOnOneDisk), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),
     (Machine(ReportsUnwritten), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),

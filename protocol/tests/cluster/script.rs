@@ -212,6 +212,11 @@ impl Stage {
                 self.world.hosts[at].is_leaving = true;
                 self.world.hand_on(at, Part::Application, LocalInput::Worker(worker::Input::Drain));
             }
+            "shut-down" => {
+                let time = |name, otherwise| words.named.get(name).copied().map_or(otherwise, span);
+                let (drain, actors) = (time("drain", 30 * SECOND), time("actors", 0));
+                all().iter().for_each(|name| self.world.shut_down(self.host(name), drain, actors));
+            }
             "order-drain" => {
                 let drain = state::PauseOperation::DrainWorker(self.world.hosts[self.host(words.plain[1])].id);
                 self.call(&words, |_| CallWork::Write(Operation::Pause(drain)));

@@ -314,7 +314,8 @@ fn source(body: &Body) -> Part {
         | Body::Archive(_)
         | Body::Response(_)
         | Body::Leads(_)
-        | Body::Clock(_) => Part::Replica,
+        | Body::Clock(_)
+        | Body::Departure(_) => Part::Replica,
         Body::ToWorker(_) | Body::ToOutside(..) => Part::Master,
         Body::ToMaster(_) | Body::FromOutside(_) => Part::Worker,
         Body::Request(_) => Part::Client,

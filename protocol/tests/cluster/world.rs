@@ -23,6 +23,7 @@ pub(crate) mod order;
 mod prefetch;
 pub mod programs;
 pub mod resources;
+mod shutdowns;
 mod stepping;
 
 use std::collections::BTreeMap;
@@ -108,6 +109,8 @@ pub struct World {
     pub next_errands: BTreeMap<usize, u64>,
     /// The ends of tasks, as the replicas have told them.
     pub endings: endings::Endings,
+    /// The latest graceful shutdown of each host that has had one.
+    shutdowns: BTreeMap<usize, shutdowns::Shutdown>,
     archive_laws: archive::ArchiveLaws,
     backups: backups::Backups,
     pub(crate) setup: Setup,
@@ -184,6 +187,7 @@ impl World {
             lose: |_, _, _| false,
             next_errands: BTreeMap::new(),
             endings: endings::Endings::default(),
+            shutdowns: BTreeMap::new(),
             archive_laws: archive::ArchiveLaws::default(),
             backups: backups::Backups::default(),
             setup: Setup {

@@ -115,6 +115,7 @@ impl Replica {
 
     /// Handles the announcement of a master, with the committed entries of its epoch.
     pub(in crate::replica) fn on_leads(&mut self, now: Nanos, master: NodeId, span: Span, effects: &mut Effects) {
+        self.departures.has_heard_v12 = true;
         // Before this node is in a cluster, it cannot tell to which history the span belongs.
         if self.consensus.is_founded() {
             let announced = History::new(self.cluster(), vec![span], Vec::new());

@@ -4,6 +4,7 @@ pub(super) mod catch_up;
 mod claims;
 pub(super) mod clocks;
 mod crowd;
+pub(super) mod departures;
 pub(super) mod histories;
 pub(super) mod known_nodes;
 pub(super) mod policy;

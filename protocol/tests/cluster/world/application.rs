@@ -75,6 +75,7 @@ impl World {
                 let (rule, evidence) = (violation.rule, violation.evidence);
                 self.judge(Err(format!("the monitor of {} found {rule:?}: {evidence}", self.hosts[at].id)));
             }
+            Event::Drained if self.note_drained(at) => {}
             Event::Drained => {
                 let (run, wait) = (self.hosts[at].run, self.finish_file_shutdown(at));
                 self.queue.add(self.time + MS + wait, Happening::Leave { at, run });

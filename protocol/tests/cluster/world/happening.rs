@@ -53,6 +53,8 @@ pub(crate) enum Happening {
     Start { at: usize },
     /// A drained node stops.
     Leave { at: usize, run: u64 },
+    /// A node that shuts down looks for its next step.
+    ShutDown { at: usize, run: u64 },
     /// A pause may have ended.
     Resume { at: usize },
     /// A starved node loses the CPU for a while.
@@ -173,6 +175,11 @@ impl World {
                     self.crash_for_a_while(at);
                 }
             }
+            Happening::ShutDown { at, run } => {
+                if self.hosts[at].run == run {
+                    self.continue_shutdown(at);
+                }
+            }
             Happening::Resume { at } => self.wake_up(at),
             Happening::Starve { at } => self.starve(at),
             Happening::Strike => self.strike(),
@@ -285,6 +292,7 @@ impl Happening {
             | Self::Refused { at, .. }
             | Self::Gone { at, .. }
             | Self::Leave { at, .. }
+            | Self::ShutDown { at, .. }
             | Self::Server { at, .. }
             | Self::Hosting { at, .. }
             | Self::Files { at, .. }
