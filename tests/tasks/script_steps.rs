@@ -124,9 +124,9 @@ fn an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(cluster: &TestC
     assert_eq!(runs.lines(), ["dump", "alert", "dump"]);
 }
 
-/// Returns a script that pays by cheque and fails, runs `changed` in its second attempt, and then succeeds.
+/// Returns a script that orders, pays by cheque and fails, runs `changed` in its second attempt, and then succeeds.
 fn changed_in_second_attempt(changed: &str) -> String {
-    format!("case $TENURE_ATTEMPT in *#2) step order 1; {changed};; *) step order 1; step cheque 1;; esac")
+    format!("case $TENURE_ATTEMPT in *#2) {changed};; *) step order 1; step cheque 1;; esac")
         + r#"; [ "${TENURE_ATTEMPT#*#}" != 1 ]"#
 }
 
@@ -141,16 +141,17 @@ fn pause_of(cluster: &TestCluster, task: &str) -> String {
 
 fn a_script_that_misses_a_stored_step_pauses(cluster: &TestCluster) {
     let changes = [
-        (r#"step transfer 1 || echo fallback >> "$RUNS""#, "begins the step `transfer`"),
-        ("exit 0", "ends"),
-        ("exit 1", "fails"),
+        (r#"step order 1; step transfer 1 || echo fallback >> "$RUNS""#, "begins the step `transfer`", "cheque"),
+        ("step order 1; exit 0", "ends", "cheque"),
+        ("step order 1; exit 1", "fails", "cheque"),
+        ("exit 0", "ends", "order"),
     ];
-    for (number, (changed, event)) in changes.into_iter().enumerate() {
+    for (number, (changed, event, missed)) in changes.into_iter().enumerate() {
         let runs = cluster.ledger(&format!("changed-{number}"));
         let script = with_flaky_steps(runs.path(), &changed_in_second_attempt(changed));
         let task = cluster.submit(NewTask { retries: Some(1), ..script });
         let why = pause_of(cluster, &task);
-        assert!(why.contains(&format!("the script {event} without reaching the stored step `cheque`")), "{why}");
+        assert!(why.contains(&format!("the script {event} without reaching the stored step `{missed}`")), "{why}");
         assert!(ask(cluster, &["task", "resume", &task]).status.success());
         assert_eq!(cluster.ended(&task).state, TaskState::Done);
         assert_eq!(runs.lines(), ["order", "cheque"]);
@@ -163,7 +164,7 @@ fn the_script_of_an_outside_worker_pauses_too(cluster: &TestCluster) {
     worker.env("TENURE_NODES", cluster.processes.https().join(",")).stdin(Stdio::null());
     let _worker = Running(worker.spawn().expect("the binary is there"));
     let task = cluster.submit(NewTask { queue: true, ..NewTask::new("pay", &()) });
-    assert!(pause_of(cluster, &task).contains("ends without reaching the stored step `cheque`"));
+    assert!(pause_of(cluster, &task).contains("ends without reaching the stored step `order`"));
     assert!(ask(cluster, &["task", "resume", &task]).status.success());
     assert_eq!(cluster.ended(&task).state, TaskState::Done);
 }

@@ -16,6 +16,7 @@ pub mod outputs;
 pub(crate) mod races;
 pub mod reports;
 pub mod slot;
+pub(crate) mod stored_steps;
 pub mod tarball;
 pub mod task;
 pub mod task_cx;

@@ -17,7 +17,8 @@ use protocol::state::{Remedy, StepKind, StepRecord};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::tasks::replays::{describe_own, steps_without_values};
+use crate::handler::stored_steps::steps_without_values;
+use crate::tasks::replays::describe_own;
 
 /// Returns the warning that an operator should see before a task is resumed with this remedy, if there is one.
 #[doc(hidden)]

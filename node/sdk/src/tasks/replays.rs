@@ -9,14 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::TaskId;
 use protocol::state::bounds::MAX_FORGOTTEN;
 use protocol::state::{
-    Operation, Query, Replay, ReplayChoice, Replayed, StepKind, StepOutcome, StepPage, StepQuery, StepRecord,
-    Submitted, TaskChanges, TaskDetails, TaskStage,
+    Operation, Replay, ReplayChoice, Replayed, StepKind, StepOutcome, StepRecord, Submitted, TaskChanges, TaskDetails,
+    TaskStage,
 };
 use protocol::version::Version;
 
 use super::submission;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
+use crate::handler::stored_steps::steps_without_values;
 use crate::handler::traces::SubmitSpan;
 
 /// The settings that all replays of one call share.
@@ -197,19 +198,6 @@ pub(crate) fn failed_undos_of(task: TaskId, steps: &[StepRecord]) -> BTreeMap<Ta
             .extend(step.failed_undos_in_children.iter().map(|(undone, by)| (*by, (undone.task, undone.name.clone()))));
     }
     found
-}
-
-/// Reads all steps of a task, without their values.
-pub(crate) async fn steps_without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
-    let (mut steps, mut query) = (Vec::<StepRecord>::new(), StepQuery::new(task));
-    query.with_values = false;
-    loop {
-        let page: StepPage = client.read(Query::Steps(query.clone())).await?.try_into()?;
-        let has_more = page.has_more && !page.steps.is_empty();
-        steps.extend(page.steps);
-        let Some(last) = steps.last().filter(|_| has_more) else { return Ok(steps) };
-        query.after.clone_from(&last.name);
-    }
 }
 
 /// Builds the request that replays these tasks.

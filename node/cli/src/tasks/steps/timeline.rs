@@ -88,7 +88,7 @@ async fn read(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diag
     read_pages(cluster, task, None).await
 }
 
-pub(super) async fn read_without_values(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
+pub(crate) async fn read_without_values(cluster: &Cluster, task: &str) -> Result<Vec<Document<Step>>, Diagnostic> {
     read_pages(cluster, task, Some(false)).await
 }
 

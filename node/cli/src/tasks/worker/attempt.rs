@@ -65,10 +65,15 @@ pub(super) async fn run(
     let mut last_checkpoint =
         decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
     let file_inputs = (program.clone(), task.clone(), last_checkpoint.clone());
-    let create_files = on_disk(move || {
-        let (program, task, checkpoint) = file_inputs;
-        Ok((create_checkpoint_file(&checkpoint)?, program.reports(&task)?))
-    });
+    let create_files = async {
+        let required = if task.has_steps { link.required_steps(&task.id).await } else { Ok(Vec::new()) };
+        let required = required.map_err(|error| format!("cannot read the stored steps: {}", error.message))?;
+        on_disk(move || {
+            let (program, task, checkpoint) = file_inputs;
+            Ok((create_checkpoint_file(&checkpoint)?, program.reports(&task, &required)?))
+        })
+        .await
+    };
     let may_repeat = !task.at_most_once;
     let (checkpoint_file, reports) = match create_files.await {
         Ok(files) => files,

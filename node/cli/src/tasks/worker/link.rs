@@ -29,7 +29,7 @@ use api::endpoint::{Endpoint, Input, Name};
 use api::tasks::{task, workers};
 use api::types::{
     CompleteAttempt, FailAttempt, NewWorker, PageQuery, PollTasks, PolledTasks, RecordedAttempt, RegisteredWorker,
-    ReleaseAttempt, ResumedWorker, TaskQuery, TaskState, WorkerHeartbeat, millis,
+    ReleaseAttempt, ResumedWorker, StepKind, TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -44,6 +44,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::running::RunningAttempts;
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, retrying};
+use crate::tasks::steps::timeline;
 
 /// A registration of this process.
 pub(super) struct WorkerLink {
@@ -129,6 +130,14 @@ impl WorkerLink {
         input: &I::Sent,
     ) -> Result<A, Diagnostic> {
         self.send(endpoint.request(&self.worker, input), Duration::ZERO).await
+    }
+
+    /// Returns the names of the stored steps that a script must reach in an attempt of this task, in their order.
+    pub(super) async fn required_steps(&self, task: &str) -> Result<Vec<String>, Diagnostic> {
+        let mut steps = timeline::read_without_values(&self.cluster, task).await?;
+        steps.retain(|step| step.is_required && step.kind == StepKind::Run);
+        steps.order_by_key(|step| step.number);
+        Ok(steps.iter().map(|step| step.name.clone()).collect())
     }
 
     /// Waits until no move is in progress.

@@ -36,12 +36,14 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use platform::LaunchCommand;
 use protocol::TaskId;
+use protocol::sorting::OrderBy as _;
+use protocol::state::StepKind;
 use serde::Deserialize;
 
 use super::attempt_files::ExecAttemptFiles;
 use super::group::Io;
 use super::peak_usage::PeakUsage;
-use super::runner::{CommandRunner, paced};
+use super::runner::{CommandRunner, not_started, paced, try_spawn_blocking};
 use super::step_files::ScriptFiles;
 use super::variables::Variables;
 use super::workspace::Workspaces;
@@ -50,6 +52,7 @@ use super::{ExecPayload, STEP_KEY, WORKER_NODES, waiting};
 use crate::handler::effects::Effects;
 use crate::handler::outputs::{OutputStore, ScratchDirectory};
 use crate::handler::slot::Slot;
+use crate::handler::stored_steps::steps_without_values;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
@@ -180,6 +183,13 @@ impl ExecHandler {
     ) -> Result<Bytes, TaskError> {
         // Prepare the command's input, its directory and its environment.
         let input = exec.stdin()?;
+        if cx.has_steps() {
+            tokio::select! {
+                biased;
+                noted = Box::pin(paced(note_required_steps(cx, files.script()))) => noted?,
+                () = cx.cancelled() => return Err(TaskError::retry("stopped")),
+            }
+        }
         let (exec, workspace) = tokio::select! {
             biased;
             prepared = self.workspaces.prepare(exec, self.store.as_deref(), cx) => {
@@ -225,6 +235,17 @@ impl ExecHandler {
             None => Ok(ended_command.printed.result),
         }
     }
+}
+
+/// Records the stored steps that the script must reach. Declines the attempt if that fails.
+async fn note_required_steps(cx: &TaskCx, script: ScriptFiles) -> Result<(), TaskError> {
+    let steps = steps_without_values(cx.client(), cx.task()).await;
+    let mut steps = steps.map_err(|error| TaskError::postponed(format!("cannot read the stored steps: {error}")))?;
+    steps.retain(|step| step.is_required && step.kind == StepKind::Run);
+    steps.order_by_key(|step| step.number);
+    let names = Vec::from_iter(steps.into_iter().map(|step| step.name));
+    let noted = try_spawn_blocking(move || script.note_required(&names))?.await?;
+    noted.map_err(|error| not_started("cannot create the command's files", &error))
 }
 
 impl RawHandler for ExecHandler {

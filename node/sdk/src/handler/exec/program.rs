@@ -109,16 +109,19 @@ impl Program {
         Self { nodes: nodes.join(","), ..self }
     }
 
-    /// Prepares the reports of an attempt.
+    /// Prepares the reports of an attempt. `required` names the stored steps that it must reach, in their order.
     ///
     /// # Errors
     ///
     /// If a file cannot be created.
     #[doc(hidden)]
-    pub fn reports(&self, task: &PolledTask) -> io::Result<ProgramReports> {
+    pub fn reports(&self, task: &PolledTask, required: &[String]) -> io::Result<ProgramReports> {
         // This id only identifies the log within this process, so the fencing token is unique enough.
         let attempt = Attempt { task: TaskId(task.fence), number: 1 };
         let (files, logs) = (self.handler.files()?, self.logs.clone());
+        if !required.is_empty() {
+            files.script().note_required(required)?;
+        }
         Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt })
     }
 

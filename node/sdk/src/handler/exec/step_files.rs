@@ -4,9 +4,9 @@
 //! file in the attempt's directory. The marker is locked while the step runs, and gets a nonzero length once the step
 //! has finished, which detects the second use of a name. A step that fails or is killed leaves its name free.
 //!
-//! The markers also enforce the rule for changed code (W29 in `docs/internals/rules.md`). The first step writes the
-//! names of the required steps into a file, and a name without a marker is *missed*. A new step then asks the worker
-//! for a pause, and the worker itself checks the end of the script.
+//! The markers also enforce the rule for changed code (W29 in `docs/internals/rules.md`). Before the script starts, its
+//! worker writes the names of the required steps into a file, and a name without a marker is *missed*. A new step then
+//! asks the worker for a pause, and the worker itself checks the end of the script.
 //!
 //! The step's command may write *effects*, changes to keys and counters, as JSON lines into the file that
 //! `TENURE_EFFECTS` names. Each step gets its own such file, in a temporary directory.
@@ -92,23 +92,6 @@ impl StepFiles {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
-    }
-
-    /// Returns true if a step of this attempt has called [`Self::note_required`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn knows_required(&self) -> bool {
-        self.script.0.join(REQUIRED).exists()
-    }
-
-    /// Records the names of the stored steps that the script must reach, in their order.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be written.
-    #[doc(hidden)]
-    pub fn note_required(&self, names: &[String]) -> io::Result<()> {
-        self.publish(&self.script.0.join(REQUIRED), &names.join("\n"))
     }
 
     /// Returns the reason why this step must not begin as a new one, if the script has missed a stored step.
@@ -225,6 +208,13 @@ impl ScriptFiles {
         Self(sentinel.with_file_name(MARKERS))
     }
 
+    /// Records the names of the stored steps that the script must reach, in their order. These are only steps that run
+    /// code: a script can store the other kinds only over HTTP, which leaves no marker.
+    pub(super) fn note_required(&self, names: &[String]) -> io::Result<()> {
+        fs::create_dir_all(&self.0)?;
+        fs::write(self.0.join(REQUIRED), names.join("\n"))
+    }
+
     /// Waits until a step asks for a pause.
     pub(super) async fn paused(&self) {
         loop {
@@ -245,7 +235,7 @@ impl ScriptFiles {
         match (self.why_missed(if ending.is_ok() { "ends" } else { "fails" }), ending) {
             (Some(why), Ok(_)) => pause(why),
             // A retry may get further.
-            (Some(why), Err(error)) => {
+            (Some(why), Err(error)) if error.decline().is_none() => {
                 let why = format!("{why}; the error was: {error}");
                 Err(error.pausing_if_final(why))
             }
@@ -253,7 +243,7 @@ impl ScriptFiles {
                 "the step `{step}` was skipped, so the files that it wrote in an earlier attempt would not be \
                  returned; write the returned files outside `tenure step`"
             ))),
-            (None, ending) => ending,
+            (_, ending) => ending,
         }
     }
 
@@ -342,9 +332,13 @@ mod tests {
     fn a_script_ends_only_after_its_required_steps_and_with_all_its_files() {
         let directory = tempfile::tempdir().unwrap();
         let sentinel = directory.path().join(spare::INTACT);
-        let (script, first) =
-            (ScriptFiles::beside(&sentinel), StepFiles::beside(sentinel.clone(), "a").unwrap().unwrap());
-        first.note_required(&["a".into(), "b".into()]).unwrap();
+        let script = ScriptFiles::beside(&sentinel);
+        script.note_required(&["a".into(), "b".into()]).unwrap();
+        assert!(script.check_ending(Ok(()), false).unwrap_err().message().contains("the stored step `a`"));
+        let declined = Err::<(), _>(TaskError::postponed("no memory"));
+        assert_eq!(script.check_ending(declined.clone(), false), declined);
+
+        StepFiles::beside(sentinel.clone(), "a").unwrap().unwrap();
         let ended = script.check_ending(Ok(()), false).unwrap_err();
         assert!(
             !ended.is_retryable() && ended.final_pause().unwrap().contains("ends without reaching the stored step `b`")

@@ -21,9 +21,10 @@ use protocol::{ClusterTime, TaskId};
 use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::Client;
 use crate::error::Error;
+use crate::handler::stored_steps::steps_without_values;
 use crate::tasks::dead_tasks::is_listed;
 use crate::tasks::jobs::calls::JobCalls;
-use crate::tasks::replays::{describe_own, failed_undos_of, steps_without_values};
+use crate::tasks::replays::{describe_own, failed_undos_of};
 
 /// The facts about steps that the details of a task lack.
 #[derive(Clone, Debug, Default)]

@@ -88,9 +88,6 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
 
     // `record` sends the requests about the step's record in the cluster.
     let record = ScriptStep::new(&scope, &args.name, frame)?;
-    if !files.knows_required() {
-        files.note_required(&record.required().await?).map_err(unwritten)?;
-    }
     match record.stored().await? {
         None => pause_if_missed(&files).await?,
         Some(stored) if stored.state == StepState::Pending => {}

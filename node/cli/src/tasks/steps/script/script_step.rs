@@ -48,21 +48,6 @@ impl<'a> ScriptStep<'a> {
         Ok(Self { cluster: frame.cluster()?.also(scope.nodes.iter().cloned()), scope, name, frame })
     }
 
-    /// Returns the names of the stored steps that this attempt must reach, in their order. A script can store
-    /// steps of other kinds only over HTTP, which leaves no marker.
-    pub(super) async fn required(&self) -> Result<Vec<String>, Diagnostic> {
-        let (mut query, mut steps) = (StepsQuery { values: Some(false), ..StepsQuery::default() }, Vec::new());
-        loop {
-            let page = self.list(&query).await?;
-            steps.extend(page.steps.into_iter().filter(|step| step.is_required && step.kind == StepKind::Run));
-            query.after = page.next;
-            if query.after.is_none() {
-                steps.sort_by_key(|step| step.number);
-                return Ok(steps.into_iter().map(|step| step.name).collect());
-            }
-        }
-    }
-
     async fn list(&self, query: &StepsQuery) -> Result<Steps, Diagnostic> {
         let request = LIST.request(&self.scope.task, query);
         self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), request).await.map_err(with_token_hint)
