@@ -47,6 +47,21 @@ fn a_failed_run_is_told_by_its_hook_and_by_the_monitoring() {
 }
 
 #[test]
+fn a_hook_reports_that_the_directory_of_its_command_is_missing() {
+    let cluster = TestCluster::of_any_size();
+    let hook = r#"echo "$TENURE_FAILED_TEXT""#;
+    let add = ["add", "a", "--every=24h", "--folder=/missing/first", "--on-failure", hook, "--", "true"];
+    for (words, missing) in [(&add[..], "/missing/first"), (&["set", "a", "--folder=/missing/next"], "/missing/next")] {
+        let changed = ask(&cluster, &[&["schedule"], words].concat());
+        assert!(changed.status.success(), "{}", err(&changed));
+        cluster.ended(&out(&ask(&cluster, &["schedule", "run", "a"])));
+        let schedule: Schedule = cluster.wait(cluster.client.get("/v1/schedules/a")).expect("it exists");
+        let told = ask(&cluster, &["task", "wait", &schedule.last_hook.expect("the end of the run has submitted it")]);
+        assert!(out(&told).contains(&format!("the directory `{missing}` cannot be used")), "{told:?}");
+    }
+}
+
+#[test]
 fn the_hook_of_a_task_learns_its_input_and_outcome_and_its_failure_is_a_problem() {
     let cluster = TestCluster::of_any_size();
     let fail = |flags: &[&str]| {

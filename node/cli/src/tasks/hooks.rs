@@ -14,7 +14,7 @@ use protocol::sorting::CollectTree as _;
 use sdk::handler::exec::{self, ExecPayload};
 use sdk::handler::word::Word;
 
-use crate::tasks::options::{CommandOptions, checked_amounts, command_task, headings};
+use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder, headings};
 
 /// The task that a failure submits.
 #[derive(Debug, clap::Args)]
@@ -52,8 +52,9 @@ impl HookArgs {
         self.task_for(&NewTask::default(), &CommandOptions::default())
     }
 
-    /// Returns the hook for `task`, if the user has named one. The hook inherits the task's `--queue`, `--env` and
-    /// `--folder`.
+    /// Returns the hook for `task`, if the user has named one. The hook inherits the task's `--queue` and `--env`. It
+    /// runs in the current directory and not in `--folder`, because a missing `--folder` is one of the failures that it
+    /// must report.
     pub(crate) fn task_for(&self, task: &NewTask, options: &CommandOptions) -> Result<Option<NewTask>, Diagnostic> {
         let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.on_failure_needs.iter().find(|(label, value)| needs[label] != *value) {
@@ -76,12 +77,13 @@ impl HookArgs {
         let Some(script) = &self.on_failure else {
             return Ok(self.on_failure_kind.clone().map(|kind| NewTask { kind, ..settings }));
         };
-        let payload = options.base_payload(["sh", "-c", script.as_str()].map(Into::into).into())?;
+        let command = ["sh", "-c", script.as_str()].map(|word| Word(word.into())).into();
+        let payload = ExecPayload { command, env: options.env(), ..ExecPayload::default() };
         // If the command has a private directory, the hook gets one, too, and returns whatever it writes there.
         let payload = if options.files.is_used() {
-            ExecPayload { returned: vec![Word(".".into())], ..payload.without_directory() }
+            ExecPayload { returned: vec![Word(".".into())], ..payload }
         } else {
-            payload
+            ExecPayload { folder: Some(Word(folder(None)?.into())), ..payload }
         };
         Ok(Some(command_task(&payload, &settings)))
     }

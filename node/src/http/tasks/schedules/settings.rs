@@ -124,7 +124,7 @@ impl Edit {
         options.apply_to(task);
     }
 
-    /// Changes the command and the hook, which share their environment variables and a new directory.
+    /// Changes the command and the hook, which share their environment variables.
     fn set_commands(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         if let Some(CommandChanges { command, folder, env, send, send_names, returned }) = &self.exec {
             edit_command(&mut schedule.task, |input| {
@@ -166,12 +166,6 @@ impl Edit {
                 own.env.append(&mut named);
             });
             schedule.on_failure = Some(Box::new(hook));
-        }
-        if let (Some(CommandChanges { folder: Some(folder), .. }), Some(hook)) = (&self.exec, &mut schedule.on_failure)
-        {
-            edit_command(&mut hook.task, |own| {
-                (own.folder, own.real_folder, own.returned) = (Some(folder.clone()), None, Vec::new());
-            });
         }
         Ok(())
     }
