@@ -314,7 +314,18 @@ fn a_job_cannot_send_what_an_awaited_job_returns() {
         assert!(refused.status.code() == Some(2) && err(&refused).contains("returns files there"), "{refused:?}");
     }
     let warned = next("lines");
-    assert!(warned.status.success() && err(&warned).contains("files do not pass between jobs"), "{warned:?}");
+    assert!(warned.status.success() && err(&warned).contains("run `tenure job attach j` first"), "{warned:?}");
+}
+
+#[test]
+fn a_command_cannot_send_what_an_awaited_task_returns() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("out", "old")]));
+    let first = laptop.ok(&cluster, "submit exec --queue --needs missing=yes --return out -- true", &[]);
+    for words in ["run --send out --after", "submit exec --send . --after-any"] {
+        let refused = laptop.run(&cluster, words, &[&first, "--", "true"]);
+        let hint = format!("fetch them with `tenure task wait {first}`");
+        assert!(!refused.status.success() && err(&refused).contains(&hint), "{refused:?}");
+    }
 }
 
 #[test]

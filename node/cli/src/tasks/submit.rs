@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
+use api::tasks::description::INPUT;
 use api::tasks::task::{CANCEL, GET, SUBMIT};
 use api::text::quoted;
 use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, TaskState};
@@ -33,6 +34,7 @@ use crate::shell::value::{ByteSource, ShortForms};
 use crate::tasks::attached::WaitingSession;
 use crate::tasks::attached::is_given_up;
 use crate::tasks::hooks::HookArgs;
+use crate::tasks::map::job::sent_files::check_awaited;
 use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep, payload_task};
 use crate::tasks::outputs::OutputFetcher;
 use crate::tasks::task::{self, ReturnedFiles};
@@ -98,6 +100,10 @@ impl SubmissionArgs {
         }
         for awaited in &self.after_any {
             after.push(awaited.id(cluster).await?.to_string());
+        }
+        let sent = &self.command_options.files.send;
+        for id in after.iter().filter(|_| !sent.is_empty()) {
+            check_awaited(sent, (id, &command_of(id, cluster).await?), "tenure task wait", output)?;
         }
         Ok(NewTask { kind: kind.to_owned(), on_failure, after, any_end: !self.after_any.is_empty(), ..task })
     }
@@ -223,6 +229,16 @@ async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskI
     let is_only_in_history = state == Some(TaskState::Done)
         && cluster.fetch(GET.at(&id)).await.is_err_and(|error| error.code == Code::NotFound);
     Ok((!is_only_in_history).then_some(id))
+}
+
+/// Returns the command of a task. It is empty if the task has another type, or is done and has dropped its input.
+async fn command_of(id: &str, cluster: &Cluster) -> Result<exec::ExecPayload, Diagnostic> {
+    let input = match cluster.fetch(INPUT.at(id)).await {
+        Err(error) if error.code == Code::Ended => None,
+        found => found?.input,
+    };
+    let kind = cluster.fetch(GET.at(id)).await?.kind;
+    Ok(input.and_then(|input| exec::ExecPayload::of_task(&kind, input.as_bytes())).unwrap_or_default())
 }
 
 /// Returns true if stdin is a pipe or a file with data that is meant for this process. That is not the case in a `while
