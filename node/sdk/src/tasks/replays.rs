@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::text::listed;
 use protocol::TaskId;
 use protocol::state::bounds::MAX_FORGOTTEN;
 use protocol::state::{
@@ -89,11 +90,11 @@ async fn check_decisions(client: &Client, known: &[TaskDetails], wanted: &Replay
             "the replay would try {} again, but keep the steps that ran after the failure: {}; if their work is still \
              right after a success, name each with --keep-step STEP (`keep_steps`), and otherwise start from an \
              earlier step with --from-step STEP (`from_step`)",
-            listed(kept_after_failures.keys()),
-            listed(kept_after_failures.values().flatten())
+            listed_steps(kept_after_failures.keys()),
+            listed_steps(kept_after_failures.values().flatten())
         )));
     };
-    let names = listed(repeated.keys().map(|(name, _)| name));
+    let names = listed_steps(repeated.keys().map(|(name, _)| name));
     let others = if repeated.values().flatten().any(|other| *other != task) { " and other tasks" } else { "" };
     let undo = failed_undos.keys().next().map(|undo| format!("replay the failed undo task {undo} first, or "));
     Err(Error::Invalid(format!(
@@ -105,10 +106,10 @@ async fn check_decisions(client: &Client, known: &[TaskDetails], wanted: &Replay
 }
 
 /// Returns the first of these names in alphabetical order, for a message.
-fn listed<'a>(names: impl Iterator<Item = &'a String>) -> String {
+pub fn listed_steps<'a>(names: impl Iterator<Item = &'a String>) -> String {
     let names = BTreeSet::from_iter(names);
-    let first = Vec::from_iter(names.iter().take(NAMED_STEPS_MAX).map(|name| format!("`{}`", name.escape_debug())));
-    first.join(", ") + if names.len() > NAMED_STEPS_MAX { " and more" } else { "" }
+    listed(&Vec::from_iter(names.iter().copied().take(NAMED_STEPS_MAX).cloned()))
+        + if names.len() > NAMED_STEPS_MAX { " and more" } else { "" }
 }
 
 /// The finished steps of which an operator should know before a replay.

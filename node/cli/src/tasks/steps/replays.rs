@@ -9,6 +9,7 @@ use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::tasks::dead_tasks;
 use api::types::{ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
+use sdk::tasks::replays::listed_steps;
 
 use super::timeline;
 use crate::shell::output::Output;
@@ -30,12 +31,10 @@ pub(crate) async fn announce(
         }
     }
     if !paths.is_empty() {
-        let named = Vec::from_iter(paths.iter().take(NAMED_STEPS_MAX).map(|path| format!("`{}`", path.escape_debug())));
-        let more = if paths.len() > named.len() { " and more" } else { "" };
         output.note(format!(
-            "the children that have not succeeded keep the values of {}{more}; to run children from the beginning, use \
+            "the children that have not succeeded keep the values of {}; to run children from the beginning, use \
              --from-step with the name of their map or call",
-            named.join(", ")
+            listed_steps(paths.iter())
         ));
     }
     Ok(())
@@ -81,9 +80,6 @@ fn is_failure(step: &Step) -> bool {
         || (step.kind == StepKind::Signal && step.state == StepState::Elapsed)
         || step.children.as_ref().is_some_and(|children| children.failed > 0)
 }
-
-/// The number of steps that one command names.
-const NAMED_STEPS_MAX: usize = 20;
 
 #[cfg(test)]
 mod tests {
