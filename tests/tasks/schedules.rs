@@ -50,7 +50,8 @@ fn set_keeps_the_other_settings_and_add_names_those_that_it_drops() {
     cluster.until("the run has both variables", || out(&schedule("logs report")) == "1\n2");
 
     let told = err(&schedule("add report --cron @yearly --tz UTC -- true"));
-    for part in ["--retries from 7 to 3", "--folder from / to /", "tenure schedule set"] {
+    let folder = format!("--folder from / to {}", std::env::current_dir().expect("it exists").display());
+    for part in ["--retries from 7 to 3", folder.as_str(), "tenure schedule set"] {
         assert!(told.contains(part), "{told}");
     }
     schedule("rm report");

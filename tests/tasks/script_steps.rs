@@ -52,9 +52,14 @@ fn a_script_that_is_killed_repeats_no_stored_step(cluster: &TestCluster) {
     let task = cluster.submit_script(&format!("export TENURE='{BINARY}' RUNS='{}'{SCRIPT}", runs.path().display()));
     let waited = ask(cluster, &["task", "wait", &task]);
     assert_eq!(waited.stdout, b"1\nin\n\xff", "{}", err(&waited));
-    for words in ["number them", "`outer` has failed permanently", "more than the 256 KiB"] {
+    for words in
+        ["number them", "`outer` has failed permanently: its command has exited with 2", "more than the 256 KiB"]
+    {
         assert!(err(&waited).contains(words), "{}", err(&waited));
     }
+    // The failure of `outer` is stored, so only the first attempt has tried `inner`.
+    let first = out(&ask(cluster, &["task", "logs", &task, "--attempt", "1"]));
+    assert!(first.contains("a step cannot run inside another one, here `outer`"), "{first}");
     assert_eq!(runs.lines(), ["fetch", "large", "unread", "load", "load"]);
     assert_eq!(cluster.get("fetched"), Some(format!("{task}#1")));
     let names = out(&ask(cluster, &["task", "steps", &task, "-o", "name"]));

@@ -105,9 +105,13 @@ fn ticks_without_room_remain_due() {
     set(&mut world, Schedule { task, ..schedule(Overlap::Parallel, Missed::All) }, FIRST);
     world.apply(Command::Date(tick(99)));
     world.apply(proposal(&world, tick(99)));
-    let submitted = world.summary().pending;
-    assert!((1..64).contains(&submitted), "{submitted} tasks of 1 MiB");
-    assert_eq!((view(&world).next, view(&world).skipped), (tick(submitted), 0));
+    // Tasks may take 56 of the 64 MiB, and each is a little larger than 1 MiB.
+    let progress = |world: &World| (world.summary().pending, view(world).next, view(world).skipped);
+    assert_eq!(progress(&world), (55, tick(55), 0));
+    world.advance(MINUTE);
+    world.expire();
+    assert_eq!(world.apply(proposal(&world, tick(99))), Answer::Count(1), "the schedule tries again, in vain");
+    assert_eq!(progress(&world), (55, tick(55), 0));
 }
 
 #[test]

@@ -116,8 +116,8 @@ fn every_end_without_a_result_is_undone() {
         let mut world = World::with_worker();
         let (task, fence) = charged(&mut world, TaskSpec::new("a", ""));
         end(&mut world, task, fence);
-        let may_still_run = ["timed out", "cancelled"].contains(&name);
-        assert!(!may_still_run || ready(&world).is_none(), "{name}: the worker may run it for a moment");
+        let may_still_run = ["timed out", "its worker died", "not held", "cancelled"].contains(&name);
+        assert_eq!(ready(&world).is_none(), may_still_run, "{name}: the worker may run it for a moment");
         assert_eq!(restored(&world.state), world.state, "{name}");
         world.state = restored(&world.state);
         world.master(MasterCommand::Stopped { task, fence });

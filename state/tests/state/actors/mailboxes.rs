@@ -259,9 +259,21 @@ fn a_once_key_is_refused_to_another_method_until_it_expires() {
 fn a_turn_cannot_submit_a_task_under_the_key_of_other_work() {
     let mut stage = Stage::new();
     stage.world.client(Operation::Submit(vec![TaskSpec { once_key: Some("t".into()), ..TaskSpec::new("other", "") }]));
-    stage.send("a", call("await"));
+    let refused = stage.send("a", call("await"));
     stage.work();
-    assert!(stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a"))).state.is_none());
+    let Answer::Refused(why) =
+        stage.world.client(Operation::Submit(vec![TaskSpec { once_key: Some("t".into()), ..TaskSpec::new("t", "") }]))
+    else {
+        panic!("the key belongs to other work")
+    };
+    assert_eq!(stage.reply(&refused), ReplyState::Done(Err(ActorFailure::Refused(why.to_string()))));
+    let state = |stage: &Stage| stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "a"))).state;
+    assert_eq!(state(&stage), None);
+    // The end of the other task sends the actor no message.
+    stage.send("a", call("later"));
+    stage.world.client(Operation::Cancel { task: TaskId(1), reason: String::new() });
+    stage.work();
+    assert_eq!(state(&stage).unwrap().value, "later");
 }
 
 #[test]
