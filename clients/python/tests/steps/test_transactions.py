@@ -11,11 +11,17 @@ from steps import cases
 
 
 @tenure.task(retries=0)
-def bill(is_around: bool) -> str:
+def bill(transaction_around: str) -> str:
     from django.db import transaction
 
     run = tenure.current()
-    if is_around:
+    if transaction_around == "manual":
+        transaction.set_autocommit(False)
+        try:
+            return run.step("invoice", str, "lost")
+        finally:
+            transaction.set_autocommit(True)
+    if transaction_around == "atomic":
         with transaction.atomic():
             return run.step("invoice", str, "lost")
     run.step("invoice", transaction.atomic(str))
@@ -33,7 +39,11 @@ class Transactions(cases.Base):
         return stack.enter_context(tenure.testing.cluster(bill))
 
     def test_a_transaction_belongs_inside_a_step(self) -> None:
-        assert self.client.submit(bill, False).result(60) == "sent"
-        task = self.client.submit(bill, True)
+        assert self.client.submit(bill, "none").result(60) == "sent"
+        self.check_pause("atomic")
+        self.check_pause("manual")
+
+    def check_pause(self, transaction_around: str) -> None:
+        task = self.client.submit(bill, transaction_around)
         assert "inside a Django transaction" in self.until(lambda: task.status().get("pause"))["why"]
         assert not task.steps()

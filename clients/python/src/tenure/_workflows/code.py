@@ -158,14 +158,6 @@ def check_code(name: str, function: Any, kwargs: Mapping[str, Any], own: Mapping
             raise Mistake(f"the step `{name}` would run `{task.kind}` without the {ignored} of its decorator; {remedy}")
 
 
-def is_in_transaction() -> bool:
-    """Return true if this thread is inside an ``atomic`` block of Django, other than a test case's block."""
-    if "django.db" not in sys.modules or not sys.modules["django.conf"].settings.configured:
-        return False
-    connections = sys.modules["django.db"].connections.all(initialized_only=True)
-    return any(not block._from_testcase for it in connections for block in it.atomic_blocks)
-
-
 def is_wrong_call(code: partial[Any], error: Exception) -> bool:
     """Return true if the code of a step has raised an error because its function does not take the arguments."""
     if type(error) is not TypeError:

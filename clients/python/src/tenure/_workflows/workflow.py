@@ -44,6 +44,7 @@ from typing import Any, NoReturn, TypeVar
 from .._attempt.effects import key_of_effect
 from .._attempt.state import state_of
 from .._base.clock import now
+from .._base.transactions import open_transactions
 from .._calls.options import TaskOptions
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
@@ -59,7 +60,7 @@ from ..steps.races import First, Started
 from ..tasks import Call
 from .abandoned import AbandonedWaits
 from .children import Children
-from .code import CodeRun, check_code, is_in_transaction, is_wrong_call
+from .code import CodeRun, check_code, is_wrong_call
 from .failures import failure_of
 from .operations import Operation, Operations
 from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
@@ -568,9 +569,9 @@ class Workflow:
                 self._await_other_threads()
                 self._pause_if_missed(f"begins the step `{operation.name}`")
             # Without a worker, the transaction may belong to the caller or to a test.
-            if self._attempt.fence and not operation.is_async and is_in_transaction():
+            if self._attempt.fence and not operation.is_async and open_transactions():
                 why = f"the step `{operation.name}` begins inside a Django transaction, which a wait would roll back"
-                raise Suspended("", f"{why}; put the transaction inside the code of a step")
+                raise Suspended("", f"{why}; put the transaction inside the code of a step, and leave autocommit on")
 
         # The decisions of code that has missed a step are not stored, so that the earlier code can still continue.
         if self.operations.races.unstored and not missed:

@@ -15,6 +15,7 @@ from typing import Any
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.transaction import TransactionManagementError
 
+from .._base.transactions import is_manual
 from ..errors import Unavailable
 from ._settings import configured
 
@@ -27,22 +28,13 @@ def on_commit(submit: Callable[[], object], new: Mapping[str, Any], using: str =
         Commit.of(connection).add(connection, submit, new)
     elif connection.in_atomic_block:
         connection.on_commit(submit)
-    elif _is_manual(connection):
+    elif is_manual(connection):
         raise TransactionManagementError(
             f"`{new['kind']}` cannot wait for the commit, which Django does not report while autocommit is off; "
             "submit it with tenure.default_client().submit(…) after you have committed"
         )
     else:
         submit()
-
-
-def open_transactions() -> list[str]:
-    """Return the databases on which this thread is in a transaction, apart from the one around a ``TestCase``."""
-    return [
-        connection.alias
-        for connection in connections.all(initialized_only=True)
-        if any(not block._from_testcase for block in connection.atomic_blocks) or _is_manual(connection)
-    ]
 
 
 def on_all_commits(submit: Callable[[], object], new: Mapping[str, Any], databases: Collection[str]) -> None:
@@ -56,10 +48,6 @@ def on_all_commits(submit: Callable[[], object], new: Mapping[str, Any], databas
 
     for database in sorted(uncommitted):
         on_commit(partial(note_commit, database), new, database)
-
-
-def _is_manual(connection: Any) -> bool:
-    return not connection.in_atomic_block and connection.connection is not None and not connection.autocommit
 
 
 class Commit:

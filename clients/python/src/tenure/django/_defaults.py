@@ -17,13 +17,13 @@ from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 from django.db import connections
 
+from .._base.transactions import open_transactions
 from .._calls.project import Project
 from .._immediate import LocalRunner
 from .._workflows.local.loop import Finish
 from .._workflows.local.task import LocalTask
 from ..submitted import Task
 from ..tasks import Call
-from ._commit import open_transactions
 from ._settings import configured
 from ._submit import DeferredTask
 from ._tasks import discover, make_declared_functions
@@ -49,7 +49,7 @@ class DjangoProject(Project):
         return configured().PREFIX if settings.configured else ""
 
     def submit_at_commit(self, call: Call[Any], options: Mapping[str, Any]) -> Task[Any] | None:
-        databases = open_transactions() if settings.configured else []
+        databases = open_transactions()
         return DeferredTask(call, options, databases) if databases else None
 
 

@@ -27,11 +27,12 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 
+from .._base.transactions import open_transactions
 from .._forms.fields import decoded, result_of
 from .._submission.describe import describe
 from ..errors import Fatal, NotFound, TenureError
 from ..tasks import Call
-from ._commit import on_all_commits, open_transactions
+from ._commit import on_all_commits
 from ._defaults import RUNNER
 from ._inputs import with_arguments
 from ._interfaces import INTERFACES, Interface, interface_of
