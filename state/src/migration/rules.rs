@@ -244,5 +244,7 @@ rules! {
         refuses_unsafe_replays,
         /// The attempts of a replay had the replay's own idempotency key.
         replays_keep_keys,
+        /// A member gave up its newest grants, and received free shards in the order of their numbers.
+        scatters_shards,
     }
 }

@@ -18,22 +18,34 @@ use std::cmp::Reverse;
 
 use super::{ShardGrant, ShardMember, ShardSet};
 use crate::Step;
+use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 
 impl ShardSet {
     /// Revokes the grants above each member's share, and grants the free shards to the members below theirs.
-    pub(super) fn balance(&mut self, step: &mut Step<'_>) {
+    pub(super) fn balance(&mut self, rules: Rules, step: &mut Step<'_>) {
         let shares = self.shares();
+        // The sorts are stable, so equal ranks leave the order as it is.
+        let rank = |shard| if rules.scatters_shards() { scattered_rank(shard) } else { 0 };
         for (member, &share) in self.members.iter_mut().zip(&shares) {
-            for grant in member.holding.grants.iter_mut().filter(|grant| !grant.is_revoked).skip(share) {
+            if member.unrevoked_count() <= share {
+                continue;
+            }
+            let mut unrevoked = Vec::from_iter(member.holding.grants.iter_mut().filter(|grant| !grant.is_revoked));
+            unrevoked.order_by_key(|grant| rank(grant.shard));
+            for grant in unrevoked.into_iter().skip(share) {
                 grant.is_revoked = true;
                 member.holding.revision = *step.revision;
             }
         }
-        let mut free = self.free();
+        let mut free = Vec::from_iter(self.free());
+        free.order_by_key(|shard| rank(*shard));
+        let mut free = free.into_iter();
         for (member, share) in self.members.iter_mut().zip(shares) {
-            for shard in free.by_ref().take(share - member.unrevoked_count()) {
+            let mut received = Vec::from_iter(free.by_ref().take(share - member.unrevoked_count()));
+            received.order_by_key(|shard| *shard);
+            for shard in received {
                 member.holding.revision = step.grant();
                 let fence = member.holding.revision.into();
                 member.holding.grants.push(ShardGrant { shard, fence, is_revoked: false });
@@ -79,4 +91,12 @@ impl ShardMember {
     fn unrevoked_count(&self) -> usize {
         self.holding.grants.iter().filter(|grant| !grant.is_revoked).count()
     }
+}
+
+/// Returns the position of a shard in the order in which members keep and receive shards.
+///
+/// The CRCs of similar keys, such as `m0` to `m7`, lie close together and share their low bits, so neither ranges nor
+/// remainders of the shard numbers would separate them. Multiplying by the golden ratio does (Fibonacci hashing).
+fn scattered_rank(shard: u32) -> u32 {
+    shard.wrapping_mul(0x9e37_79b9)
 }

@@ -178,7 +178,7 @@ impl Shards {
     /// Balances, stores and reports a set after a change by this session, which has taken the newest revision.
     fn balance_and_store(&mut self, id: &SetId, mut set: ShardSet, session: SessionId, step: &mut Step<'_>) {
         let change_revision = *step.revision;
-        set.balance(step);
+        set.balance(self.rules, step);
         self.note_revocations(id, &set, step.time);
         self.forget_ended_tokens(id, &set);
         // The change names this session, and every other member whose grants the balancing has changed.

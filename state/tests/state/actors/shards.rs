@@ -46,6 +46,19 @@ fn shares_are_even_and_only_the_share_of_the_member_that_comes_or_goes_moves() {
 }
 
 #[test]
+fn similar_keys_spread_over_the_members_since_version_12() {
+    for (version, keys_of_members) in [(Version::FLOOR, [0, 8, 0]), (Version::V12, [2, 3, 3])] {
+        let mut world = World::at(version);
+        let members = [0; 3].map(|_| world.join_set(&regions(), 256, 0));
+        let revoked = Vec::from_iter(look(&world).grants().filter(|(_, it)| it.is_revoked).map(|(_, it)| it.fence));
+        world.shards(&regions(), members[0], ShardAction::Release(revoked));
+        let set = look(&world);
+        let holder = |number| set.holder(shard_of(format!("m{number}").as_bytes(), 256)).unwrap().0.session;
+        assert_eq!(members.map(|member| (0..8).filter(|number| holder(*number) == member).count()), keys_of_members);
+    }
+}
+
+#[test]
 fn a_set_has_more_than_1024_members_only_since_version_8() {
     let mut world = World::at(Version::V7);
     // Single joins would check the whole state each time.
