@@ -151,6 +151,10 @@ state::deliberate_bugs! {
     KeepsSpentTokens,
     /// Lets a revoked shard refuse the calls that handlers make (H20).
     BlocksNestedCalls,
+    /// Lets a host of sharded actors keep a revoked shard to itself until all its actors have stopped (H20).
+    MovesWholeShards,
+    /// Lets a sender use the later holder of a shard although a former holder has not vacated the key (H20).
+    SkipsFormerHolders,
     /// Lets a host of sharded actors take new work while its node is shutting down.
     TakesWorkWhileQuiescing,
     /// Lets archived tasks leave memory as soon as one voter has written them (A1).

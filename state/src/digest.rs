@@ -242,6 +242,8 @@ pub enum Tag {
     Epoch,
     /// The process of a session's client.
     Process,
+    /// The grants of a set of shards that are handed over.
+    Handovers,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -64,7 +64,7 @@ use super::keys::Attributes;
 use super::migration::OldScheduleRecord;
 use super::nodes::NodeRun;
 use super::nodes::defaults::KindDefaults;
-use super::rights::shards::{LaterTokens, Revocations};
+use super::rights::shards::{Handovers, LaterTokens, Revocations};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::archive::ArchiveItem;
 use super::tasks::features::jobs::JobItem;
@@ -359,6 +359,8 @@ pub enum Item {
     Epoch(crate::EpochStart),
     /// The process of the preceding client session, since version 12.
     Process(crate::ClientProcess),
+    /// The grants of a set of shards that are handed over, since version 12. Its set comes before.
+    Handovers(SetId, Handovers),
 }
 
 /// A record that is about to be written to an image.
@@ -580,6 +582,7 @@ impl ImageRestorer {
                     && state.rights.shards.restore(&id, set)
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
+            Item::Handovers(id, grants) => state.rights.shards.restore_handovers(&id, grants),
             Item::LaterTokens(id, grant, tokens) => state.rights.shards.restore_later_tokens(id, grant, tokens),
             Item::Epoch(start) => state.version >= Version::V12 && state.epochs.restore(start),
             Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),

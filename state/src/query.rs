@@ -366,6 +366,7 @@ impl Query {
         matches!(self, Await(_) | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
             || matches!(self, Self::TaskOutcome { waits: true, .. })
             || (matches!(self, AwaitNodes { .. }) && *self != Self::OLDEST_NODE)
+            || matches!(self, Self::Shards(ShardQuery::Grants { known: Some(_), .. }))
             || matches!(self, Self::Shards(ShardQuery::Set { known: Some(_), .. } | ShardQuery::Holding { .. }))
             || matches!(self, Self::Jobs(JobQuery::Await(_) | JobQuery::AwaitMembers(..)))
             || matches!(self, Self::Actors(ActorQuery::Reply(..) | ActorQuery::Mail(_)))

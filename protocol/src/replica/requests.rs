@@ -397,9 +397,10 @@ fn awaited_subject(query: &Query, answer: &Answer) -> Option<Subject> {
         (Query::AwaitRight { right, after }, Answer::Right(view)) if view.revision == *after => {
             Some(Subject::Right(right.clone()))
         }
-        (Query::Shards(ShardQuery::Set { set, known }), Answer::Shards(ShardAnswer::Set(view))) => {
-            (Some(view.revision) == *known).then(|| Subject::Shards(set.clone()))
-        }
+        (
+            Query::Shards(ShardQuery::Set { set, known } | ShardQuery::Grants { set, known }),
+            Answer::Shards(ShardAnswer::Set(view)),
+        ) => (Some(view.revision) == *known).then(|| Subject::Shards(set.clone())),
         (
             Query::Shards(ShardQuery::Holding { session, known, .. }),
             Answer::Shards(ShardAnswer::Holding(Some(held))),

@@ -50,6 +50,16 @@ pub enum Request {
     },
     /// Messages for one actor.
     DeliverWith(Batch, Callers),
+    /// Tells a host that the shard of one of its grants has a later holder, and asks it to give up a key. Answered with
+    /// [`Response::Vacated`], or with [`Response::Retry`] while the key's actor runs. Since version 12.
+    Vacate {
+        /// The id of the request.
+        id: u64,
+        /// The fence of the host's grant.
+        grant: Fence,
+        /// The key.
+        key: Arc<str>,
+    },
 }
 
 /// The facts about the callers that wait for a batch.
@@ -126,6 +136,8 @@ pub enum Response {
         /// cannot start.
         is_moving: bool,
     },
+    /// The key of the request with this id has no actor under the grant with this fence, and will never have one again.
+    Vacated(u64, Fence),
 }
 
 /// The reason why a message was not handled, or a call got no reply.
@@ -159,6 +171,7 @@ impl ShardFrame {
     pub fn bounce(self) -> Option<Self> {
         let response = match self {
             Self::Request(Request::Deliver(batch) | Request::DeliverWith(batch, _)) => Response::Retry(batch.id),
+            Self::Request(Request::Vacate { id, .. }) => Response::Retry(id),
             Self::Request(Request::Ask { id, open }) => Response::Unknown { question: id, ids: open },
             Self::Responses(_) => return None,
         };
@@ -189,7 +202,7 @@ impl Response {
             Self::Unknown { ids, .. } => OVERHEAD + 9 * ids.len(),
             Self::Reply(_, Err(_)) | Self::Rejected(..) => 16 * OVERHEAD,
             Self::Settled { failed, .. } => OVERHEAD + 16 * OVERHEAD * failed.len(),
-            Self::Handled(_) | Self::Interrupted(_) | Self::Retry(_) => OVERHEAD,
+            Self::Handled(_) | Self::Interrupted(_) | Self::Retry(_) | Self::Vacated(..) => OVERHEAD,
         }
     }
 }

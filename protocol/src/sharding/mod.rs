@@ -20,14 +20,15 @@
 //!
 //! The rule numbers refer to `docs/internals/rules.md`.
 //!
-//! * A key has at most one running actor. A host releases a shard only when all its actors have stopped (H15).
+//! * A key has at most one running actor. A host vacates a key only when its actor has stopped, and releases a shard
+//!   only when all its actors have stopped (H15).
 //! * The messages of one sender to one key are handled in order. A host refuses a batch that a later batch or status
 //!   request of the same sender has overtaken (H16).
 //! * A message is handled at most once. It is sent again only if it certainly has not reached its actor (H17).
 //! * A message that a sender has accepted is handled, or the sender reports its failure (H18).
 //! * An instance that follows a failed or killed one has a greater fencing token. The
 //!   condition `held` accepts the token of every instance until the grant of its shard ends (H19).
-//! * Shards that move do not wait for each other (H20).
+//! * A key that moves waits only for its own actor, and shards that move do not wait for each other (H20).
 
 mod host;
 mod message;

@@ -66,6 +66,8 @@ fn every_deliberate_bug_is_found() {
         Machine(DropsUntakenMessages),
         Machine(KeepsSpentTokens),
         Machine(BlocksNestedCalls),
+        Machine(MovesWholeShards),
+        Machine(SkipsFormerHolders),
         Machine(TakesWorkWhileQuiescing),
         Machine(StaysOutbid),
         Machine(RetriesWhereItFailed),

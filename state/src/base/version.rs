@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::numbered::Numbered as _;
 use crate::{
     ActorAction, ActorOperation, Command, IdempotentWrite, KeyOperation, Operation, Query, ScheduleOperation,
-    Transaction,
+    ShardAction, ShardOperation, ShardQuery, Transaction,
 };
 
 /// The version of a cluster, counted from 1.
@@ -91,6 +91,7 @@ impl Operation {
             Self::Transact(transaction) => transaction.since(),
             Self::Schedule(ScheduleOperation::IfEdition { .. } | ScheduleOperation::ResumeLocal { .. })
             | Self::Actors(ActorOperation { action: ActorAction::RemoveEdition { .. }, .. }) => Version::V12,
+            Self::Shards(ShardOperation { action: ShardAction::HandOver(_), .. }) => Version::V12,
             Self::Job(_, action) => action.since(),
             Self::Schedule(
                 ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
@@ -155,6 +156,7 @@ impl Query {
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
+            Self::Shards(ShardQuery::Grants { .. }) => Version::V12,
             Self::TaskHistory(search) => search.fields_since(),
             Self::SearchTasks { search, .. } => search.fields_since(),
             Self::Processes(..) => Version::V12,

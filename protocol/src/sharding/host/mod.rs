@@ -10,9 +10,10 @@
 //!    The batch is *unsettled* until its sender has been told what became of its messages.
 //! 3. Every such change of an actor goes through `update`. It lets the actor take its next step, for example to start
 //!    an *instance*, which is one run of the actor.
-//! 4. The cluster wants to move the shard, and `revoke` stops its actors. The shard is released when its last key has
-//!    gone. Until then, it accepts only calls that running handlers may be waiting for. It recognises them by their
-//!    *depth*, the number of handlers that wait for a call.
+//! 4. The cluster wants to move the shard. `revoke` stops its actors, and *hands it over*, so that the next host gets a
+//!    grant immediately. `on_vacate` tells the senders which keys may start there. The shard is released when its last
+//!    key has gone. Without a next host, it accepts only calls that running handlers may be waiting for. It recognises
+//!    them by their *depth*, the number of handlers that wait for a call.
 //!
 //! Each instance gets a fencing token from its shard. The token is *spent* when an instance that had it has failed,
 //! because the successor needs a greater one. The host then asks the cluster for the next token of the shard's grant,
@@ -70,6 +71,8 @@ pub struct ShardHost {
     quiescing_node: Option<NodeId>,
     /// True once the host gives up all its shards, including those that it is granted later.
     is_closed: bool,
+    /// True once the actors are being killed. The host forgets them, although they may not have ended yet.
+    is_aborted: bool,
     /// The size of all unsettled batches.
     bytes: usize,
     /// The time of the next *sweep*, the periodic search for actors that are idle, stuck or too slow to stop.
@@ -96,6 +99,7 @@ impl ShardHost {
             responses: Responses::default(),
             quiescing_node: None,
             is_closed: false,
+            is_aborted: false,
             bytes: 0,
             sweep_at: now,
             retry_at: None,
@@ -114,7 +118,7 @@ impl ShardHost {
             ShardHostInput::Reopen => self.quiescing_node = None,
             ShardHostInput::Close => self.close(now),
             ShardHostInput::Abort => {
-                self.is_closed = true;
+                (self.is_closed, self.is_aborted) = (true, true);
                 self.shards.values_mut().for_each(|shard| shard.revoked_at = shard.revoked_at.or(Some(now)));
                 Vec::from_iter(self.actors.keys().cloned())
                     .iter()
@@ -127,6 +131,9 @@ impl ShardHost {
                 self.on_batch(now, from, batch, callers);
             }
             ShardHostInput::Request(from, Request::Ask { id, open }) => self.on_question(now, from, id, open),
+            ShardHostInput::Request(from, Request::Vacate { id, grant, key }) => {
+                self.on_vacate(now, from, id, grant, &key)
+            }
             ShardHostInput::Started(key) => self.update(now, &key, HostedActor::on_started),
             ShardHostInput::Finished(key, outcome) => {
                 self.update(now, &key, |actor, cx| actor.on_finished(outcome, cx))
@@ -227,6 +234,19 @@ impl ShardHost {
         // Even without a change, `update` lets each actor react to the revocation.
         Vec::from_iter(keys).iter().for_each(|key| self.update(now, key, |_, _| {}));
         grants.iter().for_each(|grant| self.release_if_empty(*grant));
+        let occupied = Vec::from_iter(grants.iter().copied().filter(|grant| self.shards.contains_key(grant)));
+        if !occupied.is_empty() && !self.is_closed && !is_on(Bug::MovesWholeShards) {
+            self.orders.push(ShardHostOrder::HandOver(occupied));
+        }
+    }
+
+    /// Tells a sender whether a key may start at the later holder of its shard. The shard starts no further instance.
+    fn on_vacate(&mut self, now: Nanos, from: Endpoint, id: u64, grant: Fence, key: &Arc<str>) {
+        self.shards.entry(grant).and_modify(|shard| shard.has_successor = true);
+        // A key that only waits for an instance returns its batches, and is forgotten.
+        self.update(now, key, |_, _| {});
+        let may_run = self.is_aborted || self.actors.get(key).is_some_and(|actor| actor.grant == grant);
+        self.responses.send(from, if may_run { Response::Retry(id) } else { Response::Vacated(id, grant) });
     }
 
     fn release_if_empty(&mut self, grant: Fence) {

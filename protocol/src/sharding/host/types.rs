@@ -117,10 +117,13 @@ pub enum ShardHostOrder {
     Kill(Arc<str>),
     /// Log that the actor with this key makes no progress. This comes once for each message or series of starts.
     Warn(Arc<str>, Trouble),
+    /// Let the cluster grant the shards of these revoked grants to their next hosts. A cluster below version 12 cannot,
+    /// and moves each shard when it is released.
+    HandOver(Vec<Fence>),
     /// Tell the cluster that the work under these grants has stopped.
     Release(Vec<Fence>),
     /// Ask the cluster for a greater fencing token under this grant, and pass it back as [`ShardHostInput::Token`]. If
-    /// the grant has ended, no input follows.
+    /// the grant has ended or has a successor, no input follows.
     NextToken(Fence),
     /// Send responses to a sender.
     Respond(Endpoint, Vec<Response>),

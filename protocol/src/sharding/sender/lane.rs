@@ -4,7 +4,7 @@
 //! A *call* is a message whose sender waits for a reply, and a *cast* is a message without a reply.
 //!
 //! Each call has a *depth*: zero if it comes from outside of an actor, and otherwise one more than the message whose
-//! handler makes it. The depth matters while a shard moves to another node. Such a shard must become empty, but the
+//! handler makes it. The depth matters in a revoked shard without a later holder. It must become empty, but the
 //! handlers that still run may need their own calls to be served. So it accepts a batch only if the batch is deeper
 //! than one of its running handlers. `KeyLane::depth` returns the depth that the sender states for a batch.
 
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{SenderOrder, SenderOrders};
-use crate::sharding::message::{CAST_TIMEOUT, DeliveryFailure, Message};
-use crate::types::Nanos;
+use crate::sharding::message::{CAST_TIMEOUT, DeliveryFailure, Endpoint, Message};
+use crate::types::{Fence, Nanos};
 
 /// The totals of the messages in all lanes.
 #[derive(Debug, Default)]
@@ -45,6 +45,8 @@ pub(super) struct KeyLane {
     /// The last time at which the actor was known to take a message of this lane, or its shard was seen moving to
     /// another node. Both keep the waiting casts from expiring (see `has_expired`).
     pub(super) progressed: Option<Nanos>,
+    /// The last former holder of the key's shard that has vacated the key, with its grant.
+    pub(super) vacated: Option<(Endpoint, Fence)>,
 }
 
 /// A message that waits in a lane or is in flight.
@@ -57,8 +59,8 @@ pub(super) struct Buffered {
 
 impl KeyLane {
     pub(super) fn new(key: Arc<str>) -> Self {
-        let (waiting, nested_calls) = Default::default();
-        Self { key, waiting, is_in_flight: false, bytes: 0, nested_calls, nested_since: Nanos(0), progressed: None }
+        let (waiting, nested_calls, progressed, vacated) = Default::default();
+        Self { key, waiting, is_in_flight: false, bytes: 0, nested_calls, nested_since: Nanos(0), progressed, vacated }
     }
 
     /// Takes the next batch: at most `len` waiting messages, and fewer if they are large.

@@ -29,6 +29,7 @@
 //! * A host that was given up gets no batch until it responds again, so its silence costs one batch for each key.
 //! * The buffered and unsettled messages take at most [`HANDLER_CAPACITY`].
 
+mod handover;
 mod lane;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -251,6 +252,9 @@ impl ShardSender {
 
     /// Sends the next batch for a key, if it has one and none is in flight.
     fn send_next_batch(&mut self, now: Nanos, key: &Arc<str>, orders: &mut SenderOrders) {
+        if self.ask_to_vacate(key, orders) {
+            return;
+        }
         let Some(lane) = self.lanes.get_mut(key).filter(|lane| !lane.is_in_flight) else { return };
         if lane.waiting.is_empty() {
             self.lanes.remove(key);
@@ -303,6 +307,7 @@ impl ShardSender {
                 let mut failed: BTreeMap<_, _> = failed.into_iter().collect_tree();
                 self.settle(now, (host, batch), done as usize, |message| failed.remove(&message.id), orders);
             }
+            Response::Vacated(id, grant) => self.on_vacated(now, host, id, grant, orders),
             Response::Interrupted(_) => {}
             // The batch has not reached the actor, and must not be sent again, so all its messages fail.
             Response::Rejected(id, why) => self.settle(now, (host, id), ALL_DONE, |_| Some(why.clone()), orders),
@@ -351,6 +356,9 @@ impl ShardSender {
         let Some(BatchInFlight { key, messages }) = owed.batches.remove(&batch) else { return };
         let lane = self.lanes.get_mut(&key).expect("a key with a batch in flight has a lane");
 
+        // A request to vacate has no messages. If it ends here, it has not succeeded, and is repeated after a delay.
+        let is_vacating = messages.is_empty();
+
         // Each message either returns to the lane, or leaves the buffers.
         let mut returned = Vec::new();
         for (position, buffered) in messages.into_iter().enumerate() {
@@ -372,7 +380,7 @@ impl ShardSender {
             }
         }
         lane.is_in_flight = false;
-        if returned.is_empty() {
+        if returned.is_empty() && !is_vacating {
             return self.send_next_batch(now, &key, orders);
         }
 

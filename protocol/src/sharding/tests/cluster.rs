@@ -40,8 +40,14 @@ impl Cluster {
         self.state.is_held(&rooms().right(), token)
     }
 
+    /// Returns the live grant of a shard under which this token was taken.
+    pub(super) fn grant_of(&self, shard: u32, token: Fence) -> Option<Fence> {
+        let set = self.set();
+        set.grants().filter(|(_, it)| it.shard == shard && it.fence <= token).map(|(_, it)| it.fence).max()
+    }
+
     pub(super) fn set(&self) -> ShardSet {
-        self.state.query(&Query::Shards(ShardQuery::Set { set: rooms(), known: None })).try_into().expect("a set")
+        self.state.query(&Query::Shards(ShardQuery::Grants { set: rooms(), known: None })).try_into().expect("a set")
     }
 
     pub(super) fn end(&mut self, session: SessionId) {

@@ -17,8 +17,11 @@ pub(super) enum Law {
     /// A message that fails as "not handled" was not handled.
     HonestFailures,
     /// While all nodes and links work, a message fails only if its own handler has failed, or if it is a call whose
-    /// actor could not start. In a congested run, calls may also time out.
+    /// actor could not start.
     NoNeedlessFailure,
+    /// While all nodes and links work, a revoked shard soon begins no more handlers, however busy its actors are. And a
+    /// host quiesces within the stop timeout.
+    BoundedMoves,
     /// The token of a key never falls, and rises unless the previous instance has stopped in order.
     GrowingTokens,
     /// The condition `held` accepts the token of an instance for as long as the instance runs.
@@ -72,7 +75,7 @@ impl Ledger {
         check(self.open_calls.remove(&id), Law::AllEnds)
     }
 
-    /// Records a failure. `is_excused` is true if a fault of a node or a link, or congestion, may have caused it.
+    /// Records a failure. `is_excused` is true if a fault of a node or a link may have caused it.
     pub(super) fn on_failed(&mut self, id: MessageId, why: &DeliveryFailure, is_excused: bool) -> Result<(), Law> {
         check(self.failed.insert(id), Law::AllEnds)?;
         let (is_call, was_handled) = (self.open_calls.remove(&id), self.handled.contains(&id));

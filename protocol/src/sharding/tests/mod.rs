@@ -6,23 +6,18 @@ mod scripts;
 mod world;
 
 use self::laws::Law;
-use self::world::{Counts, Faults, simulate};
+use self::world::{Counts, Faults, simulate, simulate_from};
 use crate::coverage::sized;
 use crate::mutants::{self, Bug};
 
-/// Runs so many seeds, of which none may break a law, and at most one in 200 may be congested.
-fn lawful(seeds: u64, faults: Faults) -> Vec<Counts> {
-    let run = |seed| simulate(seed, faults).unwrap_or_else(|law| panic!("seed {seed} breaks {law:?} with {faults:?}"));
-    let runs = Vec::from_iter((0..seeds).map(run));
-    let congested = Vec::from_iter((0..runs.len()).filter(|seed| runs[*seed].was_congested));
-    assert!(congested.len() <= runs.len() / 200, "these seeds are congested with {faults:?}: {congested:?}");
-    runs
+fn lawful(seed: u64, faults: Faults) -> Counts {
+    simulate(seed, faults).unwrap_or_else(|law| panic!("seed {seed} breaks {law:?} with {faults:?}"))
 }
 
 #[test]
 fn no_seed_breaks_a_law() {
     for (faults, seeds) in [(Faults::Actors, sized(15, 1000)), (Faults::All, sized(30, 3000))] {
-        let counts = lawful(seeds, faults).into_iter();
+        let counts = (0..seeds).map(|seed| lawful(seed, faults));
         let (handled, failed) = counts.fold((0, 0), |sum, it| (sum.0 + it.handled, sum.1 + it.failed));
         assert!(handled > failed && failed > 0, "{handled} messages were handled, and {failed} failed");
     }
@@ -30,10 +25,18 @@ fn no_seed_breaks_a_law() {
 
 #[test]
 fn joins_drains_and_a_full_shutdown_lose_no_message() {
-    let runs = lawful(sized(15, 1000), Faults::None);
-    for (seed, counts) in runs.iter().enumerate().filter(|(_, counts)| !counts.was_congested) {
+    for seed in 0..sized(15, 1000) {
+        let counts = lawful(seed, Faults::None);
         assert_eq!((counts.handled, counts.failed), (counts.accepted, 0), "seed {seed}");
     }
+}
+
+#[test]
+fn shards_that_move_as_a_whole_do_not_block_each_other() {
+    let broken_law = |seed| simulate_from(seed, Faults::None, u64::MAX).err();
+    assert_eq!((0..15).find_map(broken_law), None);
+    mutants::set(Some(Bug::BlocksNestedCalls));
+    assert!((0..15).any(|seed| broken_law(seed) == Some(Law::NoNeedlessFailure)));
 }
 
 #[test]
@@ -44,7 +47,8 @@ fn every_deliberate_bug_breaks_its_law() {
         (Bug::RepeatsLostBatches, Faults::All, Law::AtMostOnce),
         (Bug::DropsUntakenMessages, Faults::All, Law::HandledOrReported),
         (Bug::KeepsSpentTokens, Faults::Actors, Law::GrowingTokens),
-        (Bug::BlocksNestedCalls, Faults::None, Law::NoNeedlessFailure),
+        (Bug::MovesWholeShards, Faults::None, Law::BoundedMoves),
+        (Bug::SkipsFormerHolders, Faults::None, Law::OneInstance),
         (Bug::TakesWorkWhileQuiescing, Faults::None, Law::QuietAfterQuiescing),
     ] {
         mutants::set(Some(bug));

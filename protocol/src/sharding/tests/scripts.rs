@@ -149,9 +149,8 @@ fn h15_a_shard_is_released_after_its_actors_have_finished_one_message_and_stoppe
     let batch = script.long_batch("a", &[false; 3]);
     let Batch { id, fence, .. } = batch;
     script.begin(&batch);
-    assert!(
-        matches!(&script.change(ShardAction::Drain)[..], [ShardHostOrder::Release(empty)] if !empty.contains(&fence))
-    );
+    let [handover, ShardHostOrder::Release(empty)] = &script.change(ShardAction::Drain)[..] else { panic!("no move") };
+    assert!(*handover == ShardHostOrder::HandOver(vec![fence]) && !empty.contains(&fence));
     assert_eq!(script.deliver(&Batch { id: id + 1, ..batch }), [response(Response::Retry(id + 1))]);
     let returned = response(Response::Settled { batch: id, done: 1, failed: Vec::new(), is_moving: true });
     assert_eq!(script.finish("a", MessageOutcome::Handled), [ShardHostOrder::Stop("a".into()), returned]);
@@ -271,6 +270,59 @@ fn h20_a_shard_that_moves_takes_the_calls_that_are_deeper_than_a_running_handler
     script.change(ShardAction::Drain);
     assert_eq!(script.deliver(&inner), [response(Response::Retry(inner.id))]);
     assert_eq!(script.deliver_nested(&Batch { id: inner.id + 1, ..inner.clone() }, 1), [start(&inner, inner.fence, 1)]);
+}
+
+/// Begins a message for the key `a`, and hands its shard over. Returns that grant, another key of it and the next host.
+fn handing_over() -> (Script, Fence, String, Endpoint) {
+    let mut script = Script::new(SETTINGS);
+    let shard = |key: &str| shard_of(key.as_bytes(), SETTINGS.shards);
+    let neighbour = (0..).map(|number| format!("k{number}")).find(|key| shard(key) == shard("a")).expect("a key");
+    let running = script.batch("a");
+    script.begin(&running);
+    script.respond(Response::Handled(running.id));
+    let next = script.cluster.join();
+    assert!(script.change(ShardAction::Drain).contains(&ShardHostOrder::HandOver(vec![running.fence])));
+    script.change(ShardAction::HandOver(vec![running.fence]));
+    script.show_placement();
+    (script, running.fence, neighbour, address(next))
+}
+
+/// Gives the host the sender's request to vacate a key, and returns what the sender does after the response.
+fn vacate(script: &mut Script, mut orders: Vec<SenderOrder>) -> Vec<SenderOrder> {
+    let Some(SenderOrder::Send(to, request @ Request::Vacate { .. })) = orders.pop() else { panic!("no request") };
+    assert_eq!((to, orders), (address(script.session), Vec::new()));
+    let responded = script.tell_host(ShardHostInput::Request(SENDER, request)).pop();
+    let Some(ShardHostOrder::Respond(_, responses)) = responded else { panic!("no response") };
+    script.tell_sender(SenderInput::Responses(to, responses))
+}
+
+#[test]
+fn h20_a_key_moves_when_its_own_actor_has_stopped() {
+    let (mut script, grant, neighbour, next) = handing_over();
+    let asked = script.submit(&neighbour, 0, None);
+    let moved = vacate(&mut script, asked);
+    assert!(matches!(moved[..], [SenderOrder::Send(to, _)] if to == next), "{moved:?}");
+    let (batch, _) = sent(moved);
+    assert!(batch.fence > grant);
+    let stale = Batch { fence: grant, ..batch };
+    assert_eq!(script.deliver_nested(&stale, 1), [response(Response::Retry(stale.id))], "the key may run elsewhere");
+
+    let asked = script.submit("a", 0, None);
+    assert_eq!(vacate(&mut script, asked), []);
+    script.finish("a", MessageOutcome::Handled);
+    let asked = script.show_placement();
+    assert_eq!(vacate(&mut script, asked), [], "the actor is still stopping");
+    script.tell_host(ShardHostInput::Stopped("a".into(), InstanceEnd::Orderly));
+    let asked = script.show_placement();
+    assert!(matches!(vacate(&mut script, asked)[..], [SenderOrder::Send(to, _)] if to == next));
+}
+
+#[test]
+fn h20_a_host_that_kills_its_actors_vacates_no_key() {
+    let (mut script, ..) = handing_over();
+    script.tell_host(ShardHostInput::Abort);
+    let asked = script.submit("a", 0, None);
+    assert_eq!(vacate(&mut script, asked), []);
 }
 
 #[test]

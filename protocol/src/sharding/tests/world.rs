@@ -4,10 +4,6 @@
 //! The actors are models that take a random time for their start, each message and their stop. Some handlers call
 //! another key. A host learns of its grants late, and so does a sender. A frozen host does nothing, and ends with its
 //! session, as the guard of a real one ensures.
-//!
-//! A few runs become *congested*: handlers wait for their calls into a moving shard, a backlog grows behind them, and
-//! its messages make further calls into that shard. The move then lasts until the stop timeout, and calls time out
-//! meanwhile. Unlike in a deadlock, the shard keeps handling messages. The tests check that such runs are rare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,12 +35,17 @@ pub(super) struct Counts {
     pub(super) accepted: usize,
     pub(super) handled: usize,
     pub(super) failed: usize,
-    pub(super) was_congested: bool,
 }
 
 /// Runs ten simulated seconds of traffic, shuts all nodes down together, and waits until all is quiet.
 pub(super) fn simulate(seed: u64, faults: Faults) -> Result<Counts, Law> {
-    let mut world = World::new(seed, faults);
+    let is_upgraded_late = faults == Faults::All && seed.is_multiple_of(4);
+    simulate_from(seed, faults, if is_upgraded_late { 5_000 } else { 0 })
+}
+
+/// Does the same as [`simulate`] in a cluster that reaches version 12, and so hands shards over, at this time.
+pub(super) fn simulate_from(seed: u64, faults: Faults, upgraded_at_ms: u64) -> Result<Counts, Law> {
+    let mut world = World { upgraded_at_ms, ..World::new(seed, faults) };
     while world.ms < 10_000 {
         world.submit_any()?;
         world.change_hosts();
@@ -57,8 +58,7 @@ pub(super) fn simulate(seed: u64, faults: Faults) -> Result<Counts, Law> {
     let Ledger { accepted, handled, failed, .. } = &world.ledger;
     world.ledger.check_ended(accepted)?;
     let count = |fate: &BTreeSet<_>| marked.intersection(fate).count();
-    let was_congested = world.was_congested;
-    Ok(Counts { accepted: marked.len(), handled: count(handled), failed: count(failed), was_congested })
+    Ok(Counts { accepted: marked.len(), handled: count(handled), failed: count(failed) })
 }
 
 struct World {
@@ -66,9 +66,9 @@ struct World {
     faults: Faults,
     /// True if messages may fail that no actor has seen.
     excuses_failures: bool,
-    was_congested: bool,
-    /// The times at which the shards that are moving were revoked.
-    moving_since: BTreeMap<u32, u64>,
+    upgraded_at_ms: u64,
+    /// The revoked grants, each with its holder, its shard and the time of its revocation.
+    revoked: BTreeMap<Fence, (SessionId, u32, u64)>,
     ms: u64,
     cluster: Cluster,
     hosts: BTreeMap<SessionId, Process>,
@@ -138,8 +138,8 @@ impl World {
             dice: Dice(seed),
             faults,
             excuses_failures: faults == Faults::All,
-            was_congested: false,
-            moving_since: BTreeMap::new(),
+            upgraded_at_ms: 0,
+            revoked: BTreeMap::new(),
             ms: 0,
             cluster: Cluster::default(),
             hosts: BTreeMap::new(),
@@ -194,7 +194,7 @@ impl World {
     }
 
     /// Does what `Node::shutdown` does, on all nodes: delivers the buffered messages although more arrive, lets the
-    /// handlers finish for at most the stop timeout, and only then gives up the shards. Returns those messages.
+    /// handlers finish, and only then gives up the shards. Returns those messages.
     fn shut_down(&mut self) -> Result<BTreeSet<MessageId>, Law> {
         self.faults = Faults::None;
         let marked = self.ledger.accepted.clone();
@@ -207,21 +207,12 @@ impl World {
         self.excuses_failures = true;
         Vec::from_iter(self.hosts.keys().copied()).into_iter().for_each(|session| self.quiesce(session));
         let deadline = self.now() + SETTINGS.stop_timeout;
-        while self.now() < deadline && !self.busy_hosts().is_empty() {
+        while self.hosts.values().any(|it| matches!(it.phase, Phase::Serving | Phase::Quiescing)) {
+            check(self.now() < deadline, Law::BoundedMoves)?;
             self.submit_any()?;
             self.advance()?;
         }
-        for session in self.busy_hosts() {
-            self.was_congested = true;
-            self.change(session, ShardAction::Drain);
-        }
         Ok(marked)
-    }
-
-    /// Returns the hosts that have not quiesced.
-    fn busy_hosts(&self) -> Vec<SessionId> {
-        let busy = self.hosts.iter().filter(|(_, it)| matches!(it.phase, Phase::Serving | Phase::Quiescing));
-        busy.map(|(session, _)| *session).collect()
     }
 
     fn quiesce(&mut self, session: SessionId) {
@@ -363,9 +354,7 @@ impl World {
                         Law::QuietAfterQuiescing,
                     )?;
                     self.ledger.on_handled(&key, (passed.from.port as usize, passed.message.id))?;
-                    let moving_since = self.moving_since.get(&shard_of(key.as_bytes(), SETTINGS.shards));
-                    self.was_congested |=
-                        !self.excuses_failures && moving_since.is_some_and(|since| self.ms - since > CONGESTED_MOVE_MS);
+                    self.check_move(session, &key)?;
                     self.instance(session, &key).message = Some(passed);
                     self.tell_actor(20, session, key, ActorEvent::Work);
                 }
@@ -375,6 +364,10 @@ impl World {
                 }
                 ShardHostOrder::Warn(..) => {}
                 ShardHostOrder::NextToken(grant) => self.after(20, Event::NextToken(session, grant)),
+                ShardHostOrder::HandOver(_) if self.ms < self.upgraded_at_ms => {}
+                ShardHostOrder::HandOver(fences) => {
+                    self.after(20, Event::Release(session, ShardAction::HandOver(fences)))
+                }
                 ShardHostOrder::Release(fences) => {
                     self.after(20, Event::Release(session, ShardAction::Release(fences)))
                 }
@@ -384,6 +377,15 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the handler that an instance begins does not prolong a move.
+    fn check_move(&mut self, session: SessionId, key: &str) -> Result<(), Law> {
+        let (shard, token) = (shard_of(key.as_bytes(), SETTINGS.shards), self.instance(session, key).token);
+        let mut overdue =
+            self.revoked.iter().filter(|(_, it)| (it.0, it.1) == (session, shard) && self.ms - it.2 > MOVE_MAX_MS);
+        let is_late = overdue.any(|(grant, _)| self.cluster.grant_of(shard, token) == Some(*grant));
+        check(!is_late || self.excuses_failures || self.ms < self.upgraded_at_ms, Law::BoundedMoves)
     }
 
     fn step_sender(&mut self, index: usize, input: SenderInput) -> Result<(), Law> {
@@ -402,10 +404,7 @@ impl World {
                 }
                 SenderOrder::Replied(id, _) => self.ledger.on_replied((index, id)).map(|()| id),
                 SenderOrder::Failed(id, _, why) => {
-                    let has_timed_out =
-                        why == DeliveryFailure::Expired && self.ledger.open_calls.contains(&(index, id));
-                    let is_excused = self.excuses_failures || (self.was_congested && has_timed_out);
-                    self.ledger.on_failed((index, id), &why, is_excused).map(|()| id)
+                    self.ledger.on_failed((index, id), &why, self.excuses_failures).map(|()| id)
                 }
             }?;
             if let Some(caller) = self.callers.remove(&(index, id)) {
@@ -446,8 +445,9 @@ impl World {
     /// Tells the hosts and the senders about the shards, each after a delay of its own.
     fn publish(&mut self) {
         let set = self.cluster.set();
-        let moving = set.grants().filter(|(_, grant)| grant.is_revoked).map(|(_, grant)| grant.shard);
-        self.moving_since = moving.map(|shard| (shard, *self.moving_since.get(&shard).unwrap_or(&self.ms))).collect();
+        let since = |fence: Fence| self.revoked.get(&fence).map_or(self.ms, |known| known.2);
+        let revoked = set.grants().filter(|(_, grant)| grant.is_revoked);
+        self.revoked = revoked.map(|(member, it)| (it.fence, (member.session, it.shard, since(it.fence)))).collect();
         for member in &set.members {
             self.after(40, Event::Input(member.session, ShardHostInput::Holding(member.holding.clone())));
         }
@@ -503,8 +503,8 @@ const STEP_MS: u64 = 5;
 /// The longest time for which a host refuses new work while other hosts continue.
 const REFUSAL_MAX_MS: u64 = 2000;
 
-/// A shard that still begins handlers this long after its revocation is congested. Nearly all moves take under a second.
-const CONGESTED_MOVE_MS: u64 = 10_000;
+/// The time after its revocation within which a shard has begun its last handler. It covers the delays of the model.
+const MOVE_MAX_MS: u64 = 1_000;
 
 /// The model's actors are nearly saturated, so the backlog of a fault can take minutes to handle. The casts that are
 /// left after the shutdown then wait for another minute.

@@ -2,29 +2,33 @@
 //! each of the other two gives up 2 of its 6.
 //!
 //! A shard moves in two steps. First its grant is revoked, which tells the holder to stop. When the holder has released
-//! the shard, or its session has ended, the next member gets it.
+//! the shard or handed it over (see `handovers`), or its session has ended, the next member gets it.
 //!
 //! A member's *share* is the number of shards that it should hold. Draining members get no shards. Of the others, only
 //! those with the newest version of the application's code are *eligible* for shards.
 //!
 //! # Invariants
 //!
-//! * A shard has at most one grant (H1 in `docs/internals/rules.md`). A revocation is never taken back.
+//! * A shard has at most one grant that is not handed over (H1 in `docs/internals/rules.md`). A revocation is never
+//!   taken back.
 //! * When all revoked shards are released, the shares of the eligible members differ by at most one (H2).
 //! * A grant is revoked only if its holder has more than its share. The larger shares go to the members that hold the
 //!   most shards already, so no other even distribution needs fewer moves (H2).
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
+use super::handovers::GRANTS_MAX;
 use super::{ShardGrant, ShardMember, ShardSet};
 use crate::Step;
 use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
+use crate::types::Fence;
 
 impl ShardSet {
     /// Revokes the grants above each member's share, and grants the free shards to the members below theirs.
-    pub(super) fn balance(&mut self, rules: Rules, step: &mut Step<'_>) {
+    pub(super) fn balance(&mut self, rules: Rules, handed_over: &BTreeSet<Fence>, step: &mut Step<'_>) {
         let shares = self.shares();
         // The sorts are stable, so equal ranks leave the order as it is.
         let rank = |shard| if rules.scatters_shards() { scattered_rank(shard) } else { 0 };
@@ -39,7 +43,7 @@ impl ShardSet {
                 member.holding.revision = *step.revision;
             }
         }
-        let mut free = Vec::from_iter(self.free());
+        let mut free = Vec::from_iter(self.free(handed_over));
         free.order_by_key(|shard| rank(*shard));
         let mut free = free.into_iter();
         for (member, share) in self.members.iter_mut().zip(shares) {
@@ -70,19 +74,23 @@ impl ShardSet {
         shares
     }
 
-    /// Returns the shards without a holder.
-    fn free(&self) -> impl Iterator<Item = u32> + use<> {
-        let mut is_held = vec![false; self.count as usize];
+    /// Returns the shards that need a holder: those without a grant, and those whose grants are all handed over.
+    fn free(&self, handed_over: &BTreeSet<Fence>) -> impl Iterator<Item = u32> + use<> {
+        // The number of further grants that each shard may get.
+        let mut room = vec![GRANTS_MAX; self.count as usize];
         for (_, grant) in self.grants() {
-            is_held[grant.shard as usize] |= !(grant.is_revoked && is_on(Bug::GrantsRevokedShards));
+            let admits_next =
+                grant.is_revoked && (handed_over.contains(&grant.fence) || is_on(Bug::GrantsRevokedShards));
+            let room = &mut room[grant.shard as usize];
+            *room = if admits_next { room.saturating_sub(1) } else { 0 };
         }
-        (0..self.count).filter(move |shard| !is_held[*shard as usize])
+        (0..self.count).filter(move |shard| room[*shard as usize] > 0)
     }
 
-    /// Returns true if every grant is for a shard of this set, and no shard has two grants.
+    /// Returns true if every grant is for a shard of this set, and no shard has two grants that are not revoked.
     pub(super) fn has_distinct_grants(&self) -> bool {
-        self.grants().all(|(_, grant)| grant.shard < self.count)
-            && self.free().count() + self.grants().count() == self.count as usize
+        let mut held = BTreeSet::new();
+        self.grants().all(|(_, grant)| grant.shard < self.count && (grant.is_revoked || held.insert(grant.shard)))
     }
 }
 

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{SetId, ShardMember, ShardSet, Shards};
+use super::{SetId, ShardSet, Shards};
 use crate::digest::Tag;
 use crate::sorting::CollectTree as _;
 use crate::table::Row;
@@ -32,7 +32,7 @@ use crate::{Refused, Step};
 pub(crate) struct LaterTokens(Vec<(Fence, Fence)>);
 
 impl Shards {
-    /// Takes the next token of a grant that this session holds.
+    /// Takes the next token of a grant that this session holds, unless its shard already has a later grant.
     pub(super) fn next_token(
         &mut self,
         id: &SetId,
@@ -40,8 +40,10 @@ impl Shards {
         grant: Fence,
         step: &mut Step<'_>,
     ) -> Result<Fence, Refused> {
-        let is_holder = |member: &ShardMember| member.holding.grants.iter().any(|it| it.fence == grant);
-        if !self.member(id, session).is_some_and(is_holder) {
+        let grants = || self.sets.get(id).into_iter().flat_map(|set| set.grants());
+        let (_, own) =
+            grants().find(|(member, it)| (member.session, it.fence) == (session, grant)).ok_or(Refused::NotFound)?;
+        if grants().any(|(_, it)| it.shard == own.shard && it.fence > grant) {
             return Err(Refused::NotFound);
         }
         let key = (id.clone(), grant);

@@ -21,6 +21,7 @@
 //! * A grant ends only when its holder releases it or leaves, or with its session (H1 in `docs/internals/rules.md`).
 
 mod balance;
+mod handovers;
 mod later_tokens;
 mod revocations;
 mod types;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+pub(crate) use self::handovers::Handovers;
 pub(crate) use self::later_tokens::LaterTokens;
 pub(crate) use self::revocations::Revocations;
 pub use self::revocations::StuckShards;
@@ -55,6 +57,8 @@ pub(crate) struct Shards {
     revocations: Table<Revocations>,
     /// The further fencing tokens that holders have taken with [`ShardAction::NextToken`], by set and grant.
     later_tokens: Table<LaterTokens>,
+    /// For each set, the revoked grants whose shards may already be granted again.
+    handovers: Table<Handovers>,
     pub(super) rules: Rules,
 }
 
@@ -84,6 +88,7 @@ impl Shards {
                 let is_kept = |grant: &ShardGrant| !fences.contains(&grant.fence);
                 self.change(id, *session, step, |member| member.holding.grants.retain(is_kept))
             }
+            ShardAction::HandOver(fences) => self.hand_over(id, *session, fences, step),
             ShardAction::Drain => self.change(id, *session, step, |member| member.is_draining = true),
             ShardAction::Leave => self.change(id, *session, step, ShardMember::leave),
             &ShardAction::NextToken(grant) => {
@@ -178,7 +183,8 @@ impl Shards {
     /// Balances, stores and reports a set after a change by this session, which has taken the newest revision.
     fn balance_and_store(&mut self, id: &SetId, mut set: ShardSet, session: SessionId, step: &mut Step<'_>) {
         let change_revision = *step.revision;
-        set.balance(self.rules, step);
+        let handed_over = self.live_handovers(id, &set);
+        set.balance(self.rules, &handed_over, step);
         self.note_revocations(id, &set, step.time);
         self.forget_ended_tokens(id, &set);
         // The change names this session, and every other member whose grants the balancing has changed.
@@ -196,7 +202,8 @@ impl Shards {
     /// Answers a query immediately.
     pub(crate) fn query(&self, query: &ShardQuery) -> ShardAnswer {
         match query {
-            ShardQuery::Set { set, .. } => ShardAnswer::Set(self.copy(set)),
+            ShardQuery::Set { set, .. } => ShardAnswer::Set(self.without_later_grants(set)),
+            ShardQuery::Grants { set, .. } => ShardAnswer::Set(self.copy(set)),
             ShardQuery::Holding { set, session, .. } => {
                 ShardAnswer::Holding(self.member(set, *session).map(|member| member.holding.clone()))
             }
@@ -206,7 +213,7 @@ impl Shards {
 
     /// Returns a page of sets, as they are shown in a list.
     pub(crate) fn lines(&self, range: &SetRange) -> Vec<SetLine> {
-        range.entries_in(&self.sets).map(|(id, set)| line(id, set)).collect()
+        range.entries_in(&self.sets).map(|(id, _)| line(id, &self.without_later_grants(id))).collect()
     }
 
     /// Returns all sets.
@@ -216,7 +223,10 @@ impl Shards {
 
     /// Returns the hash of all sets.
     pub(super) fn digest(&self) -> u64 {
-        self.sets.digest().wrapping_add(self.revocations.digest()).wrapping_add(self.later_tokens.digest())
+        let Self { sets, revocations, later_tokens, handovers, .. } = self;
+        [revocations.digest(), later_tokens.digest(), handovers.digest()]
+            .into_iter()
+            .fold(sets.digest(), u64::wrapping_add)
     }
 
     /// Returns a member of a set.
@@ -269,7 +279,8 @@ impl Shards {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let revocations = self.revocations.into_rows().map(|(id, times)| Item::Revocations(id, times));
         let tokens = self.later_tokens.into_rows().map(|((id, grant), tokens)| Item::LaterTokens(id, grant, tokens));
-        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set)).chain(revocations).chain(tokens)
+        let handovers = self.handovers.into_rows().map(|(id, grants)| Item::Handovers(id, grants));
+        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set)).chain(revocations).chain(tokens).chain(handovers)
     }
 
     /// Adds a set from a snapshot image. Returns false if it is invalid or a duplicate.

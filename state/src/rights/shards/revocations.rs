@@ -97,7 +97,7 @@ impl Shards {
 }
 
 impl ShardSet {
-    fn revoked(&self) -> impl Iterator<Item = Fence> {
+    pub(super) fn revoked(&self) -> impl Iterator<Item = Fence> {
         self.grants().filter(|(_, grant)| grant.is_revoked).map(|(_, grant)| grant.fence)
     }
 }

@@ -69,14 +69,17 @@ pub enum ShardAction {
     /// grant until the grant ends.
     ///
     /// Answered with [`Answer::Written`](crate::Answer::Written), whose revision is the token, or with
-    /// [`Refused::NotFound`] if the member does not hold the grant.
+    /// [`Refused::NotFound`] if the member does not hold the grant, or the shard already has a later one.
     NextToken(Fence),
+    /// Lets the next members have the shards of these revoked grants, which stay valid until they are released. Only for
+    /// hosts of sharded actors, whose senders keep the two holders apart. Other fencing tokens are ignored.
+    HandOver(Vec<Fence>),
 }
 
 /// A query about shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ShardQuery {
-    /// One set. Answered with [`ShardAnswer::Set`].
+    /// One set, with the oldest grant of each shard. Answered with [`ShardAnswer::Set`].
     Set {
         /// The set.
         set: SetId,
@@ -94,6 +97,13 @@ pub enum ShardQuery {
     },
     /// The sets of one purpose that have members. Answered with [`ShardAnswer::Sets`].
     Sets(SetRange),
+    /// The same as [`Self::Set`], but with all grants of the shards that are [handed over](ShardAction::HandOver).
+    Grants {
+        /// The set.
+        set: SetId,
+        /// If given, the replica waits until the set has another revision than this.
+        known: Option<Revision>,
+    },
 }
 
 /// A page of the names of one purpose, in their order. A page is shorter than its limit only at the end.
@@ -253,7 +263,7 @@ impl ShardOperation {
     pub(crate) fn size(&self) -> usize {
         let content = match &self.action {
             ShardAction::Join { value, .. } => value.len(),
-            ShardAction::Release(fences) => 9 * fences.len(),
+            ShardAction::Release(fences) | ShardAction::HandOver(fences) => 9 * fences.len(),
             ShardAction::NextToken(_) => 9,
             ShardAction::Drain | ShardAction::Leave => 0,
         };
@@ -265,7 +275,7 @@ impl ShardQuery {
     /// Returns the name that the query is about, or the prefix of the names.
     pub fn name(&self) -> &str {
         match self {
-            Self::Set { set, .. } | Self::Holding { set, .. } => &set.name,
+            Self::Set { set, .. } | Self::Grants { set, .. } | Self::Holding { set, .. } => &set.name,
             Self::Sets(range) => &range.prefix,
         }
     }
@@ -273,7 +283,7 @@ impl ShardQuery {
     /// Refuses names that are too long.
     pub(crate) fn check(&self) -> Result<(), Refused> {
         match self {
-            Self::Set { set, .. } | Self::Holding { set, .. } => set.check(),
+            Self::Set { set, .. } | Self::Grants { set, .. } | Self::Holding { set, .. } => set.check(),
             Self::Sets(range) => range.check(),
         }
     }

@@ -131,6 +131,51 @@ fn exactly_the_tokens_of_live_grants_are_held() {
     world.assert_restorable();
 }
 
+fn grants_of(world: &World) -> Vec<(SessionId, ShardGrant)> {
+    let query = Query::Shards(ShardQuery::Grants { set: regions(), known: None });
+    let set: ShardSet = world.state.query(&query).try_into().unwrap();
+    set.grants().map(|(member, grant)| (member.session, grant)).collect()
+}
+
+#[test]
+fn a_shard_that_is_handed_over_has_a_later_grant_that_only_senders_see() {
+    let (mut world, holder, grants) = holder_of_two();
+    let token = next_token(&mut world, holder, grants[1]);
+    let next = world.join_set(&regions(), 2, 0);
+    world.shards(&regions(), next, ShardAction::HandOver(grants.into()));
+    assert_eq!(grants_of(&world).len(), 2, "only the holder hands a grant over");
+
+    world.shards(&regions(), holder, ShardAction::HandOver(grants.into()));
+    let [_, _, (session, later)] = grants_of(&world)[..] else { panic!("only the revoked grant is handed over") };
+    assert!(session == next && later.shard == 1 && later.fence > token);
+    assert!(is_held(&mut world, token) && is_held(&mut world, later.fence));
+    assert!(look(&world).grants().map(|(_, grant)| grant.fence).eq(grants));
+    let refused = world.shards(&regions(), holder, ShardAction::NextToken(grants[1]));
+    assert_eq!(refused, Answer::Refused(Refused::NotFound), "it could exceed the later grant");
+    world.assert_restorable();
+
+    // The shard gets a holder again if the later one ends first.
+    world.kill_session(next);
+    let [_, _, (session, again)] = grants_of(&world)[..] else { panic!("no later grant") };
+    assert!(session == holder && again.shard == 1);
+    world.shards(&regions(), holder, ShardAction::Release(vec![grants[1]]));
+    assert!(look(&world).grants().map(|(_, grant)| grant.fence).eq([grants[0], again.fence]));
+    world.assert_restorable();
+}
+
+#[test]
+fn a_shard_has_at_most_eight_grants() {
+    let mut world = World::new();
+    for version in 0..12 {
+        world.join_set(&regions(), 1, version);
+        for (session, grant) in grants_of(&world) {
+            world.shards(&regions(), session, ShardAction::HandOver(vec![grant.fence]));
+        }
+    }
+    assert_eq!(grants_of(&world).len(), 8);
+    world.assert_restorable();
+}
+
 #[test]
 fn a_thousand_tokens_take_little_space_and_few_revisions() {
     let (mut world, holder, [grant, _]) = holder_of_two();

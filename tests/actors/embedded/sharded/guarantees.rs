@@ -244,3 +244,36 @@ fn hosts_with_slow_handlers_keep_serving_their_other_keys_until_they_move() {
         assert_eq!(diary.of("ada").last(), Some(&Entry::Stop));
     });
 }
+
+#[test]
+fn a_key_moves_while_another_actor_of_its_shard_is_busy() {
+    with_diaries(3, Sharded::new("diary").stop_timeout(Duration::from_secs(3600)), async |mut cluster, diary| {
+        let (client, closed) = (cluster.client(0), diary.gate.lock().await);
+        let (diaries, shards) = (diaries(&client), client.shards("diary", 256));
+        cluster.shutdown(2, LONG).await;
+        host_of(&client, 2, "").await;
+        let busy = Vec::from_iter((0..50).map(|number| format!("busy-{number}")));
+        for key in &busy {
+            diaries.send(key, Request::Wait(Vec::new())).await.unwrap();
+        }
+        until(async || busy.iter().all(|key| diary.of(key).contains(&Entry::Waiting))).await;
+
+        cluster.restart(2).await.unwrap();
+        let moving = async || {
+            let set = shards.holders().await.unwrap();
+            let grants = busy.iter().map(|key| (key, set.holder(shards.shard_of(key)).unwrap().1));
+            Vec::from_iter(grants.filter(|(_, grant)| grant.is_revoked)).pop()
+        };
+        until(async || moving().await.is_some()).await;
+        let (key, grant) = moving().await.unwrap();
+        let neighbour = (0..).map(|number| format!("k{number}")).find(|it| shards.shard_of(it) == grant.shard).unwrap();
+        diaries.send(key, Request::Note(1)).await.unwrap();
+        // The old host serves the key until it hears of the revocation.
+        until(async || diaries.call(&neighbour, Request::Fence).await.unwrap() > grant.fence.0).await;
+        assert_eq!(diary.of(key), [Entry::Start(grant.fence), Entry::Waiting]);
+
+        drop(closed);
+        diaries.flush().await;
+        assert!(matches!(diary.of(key)[2..], [Entry::Stop, Entry::Start(next), Entry::Note(1)] if next > grant.fence));
+    });
+}

@@ -32,6 +32,7 @@ use protocol::sharding::{
     HostSettings, InstanceEnd, MessageOutcome, Passed, ShardFrame, ShardHost, ShardHostInput, ShardHostOrder,
 };
 use protocol::state::{Holding, Query, ShardAction, ShardQuery};
+use protocol::version::Version;
 use protocol::{Fence, Revision};
 use ractor::{Actor, ActorId};
 use tokio::sync::oneshot;
@@ -266,6 +267,15 @@ impl ShardHostDriver {
                     self.instances.get(&key).into_iter().for_each(ShardedInstance::kill);
                 }
                 ShardHostOrder::Warn(key, trouble) => self.reporter.is_stuck(&key, &trouble),
+                ShardHostOrder::HandOver(fences) => {
+                    let member = self.member.clone();
+                    self.requests.spawn(async move {
+                        if !member.client.version().await.is_ok_and(|version| version >= Version::V12) {
+                            return Ok(());
+                        }
+                        member.change(ShardAction::HandOver(fences)).await.or_else(ignore_if_left)
+                    });
+                }
                 ShardHostOrder::Release(fences) => {
                     let member = self.member.clone();
                     self.requests.spawn(async move {

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::sharding::{Endpoint, ShardPlacement};
-use protocol::state::SetId;
+use protocol::state::{Query, SetId, ShardQuery, ShardSet};
+use protocol::version::Version;
 use protocol::{Revision, SessionId};
 
-use crate::client::{Client, ClientInternals as _};
-use crate::coordination::shards::look;
+use crate::client::{Client, ClientInternals as _, long};
 use crate::error::Error;
 
 /// Calls `report` with each new placement, and with each error that is not retryable. It keeps trying even after such
@@ -51,6 +51,8 @@ pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<
 struct PlacementInputs {
     /// The revision of the set of shards.
     revision: Option<Revision>,
+    /// True if that revision was read with the later grants of the shards that are handed over.
+    has_later_grants: bool,
     /// The address of each session that holds shards, so that it is looked up only once.
     hosts: BTreeMap<SessionId, Option<Endpoint>>,
 }
@@ -58,8 +60,7 @@ struct PlacementInputs {
 impl PlacementInputs {
     /// Waits for a change of the set, and looks up the nodes of its new holders.
     async fn next(&mut self, client: &Client, set: &SetId) -> Result<ShardPlacement, Error> {
-        // `look` returns the set as soon as its revision differs from the known one.
-        let set = look(client, set, self.revision).await?;
+        let set = self.changed_set(client, set.clone()).await?;
         let holders = set.members.iter().filter(|member| !member.holding.grants.is_empty());
         let holders = Vec::from_iter(holders.map(|member| member.session));
         self.hosts.retain(|session, _| holders.contains(session));
@@ -68,6 +69,19 @@ impl PlacementInputs {
         self.hosts.extend(found);
         self.revision = Some(set.revision);
         Ok(ShardPlacement::of(&set, |session| *self.hosts.get(&session)?))
+    }
+
+    /// Returns the set as soon as it differs from the known one.
+    async fn changed_set(&mut self, client: &Client, set: SetId) -> Result<ShardSet, Error> {
+        if !self.has_later_grants && client.version().await? >= Version::V12 {
+            (self.has_later_grants, self.revision) = (true, None);
+        }
+        let known = self.revision;
+        let query =
+            if self.has_later_grants { ShardQuery::Grants { set, known } } else { ShardQuery::Set { set, known } };
+        let query = Query::Shards(query);
+        let answer = if known.is_some() { long(client, query).await } else { client.read(query).await };
+        Ok(answer?.try_into()?)
     }
 }
 
