@@ -244,6 +244,8 @@ pub enum Tag {
     Process,
     /// The grants of a set of shards that are handed over.
     Handovers,
+    /// The report of a process with other settings for a kind of sharded actor.
+    Mismatch,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -64,7 +64,7 @@ use super::keys::Attributes;
 use super::migration::OldScheduleRecord;
 use super::nodes::NodeRun;
 use super::nodes::defaults::KindDefaults;
-use super::rights::shards::{Handovers, LaterTokens, Revocations};
+use super::rights::shards::{Handovers, LaterTokens, Mismatch, Revocations};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::archive::ArchiveItem;
 use super::tasks::features::jobs::JobItem;
@@ -361,6 +361,8 @@ pub enum Item {
     Process(crate::ClientProcess),
     /// The grants of a set of shards that are handed over, since version 12. Its set comes before.
     Handovers(SetId, Handovers),
+    /// The last report of other settings for a kind of sharded actor, since version 12. Its set comes before.
+    Mismatch(SetId, Mismatch),
 }
 
 /// A record that is about to be written to an image.
@@ -583,6 +585,7 @@ impl ImageRestorer {
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
             Item::Handovers(id, grants) => state.rights.shards.restore_handovers(&id, grants),
+            Item::Mismatch(id, report) => state.rights.shards.restore_mismatch(&id, report),
             Item::LaterTokens(id, grant, tokens) => state.rights.shards.restore_later_tokens(id, grant, tokens),
             Item::Epoch(start) => state.version >= Version::V12 && state.epochs.restore(start),
             Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),

@@ -113,8 +113,8 @@ pub use owners::{About, ClientProcess, Host, OpenSession, SessionView};
 pub use prefix_quotas::PrefixQuota;
 pub use query::Query;
 pub use rights::shards::{
-    Holding, SetId, SetLine, SetPurpose, SetRange, ShardAction, ShardAnswer, ShardChange, ShardGrant, ShardMember,
-    ShardOperation, ShardQuery, ShardSet, StuckShards, shard_of,
+    Holding, KindSettings, MISMATCH_KEEP, SetId, SetLine, SetPurpose, SetRange, ShardAction, ShardAnswer, ShardChange,
+    ShardGrant, ShardMember, ShardOperation, ShardQuery, ShardSet, StuckShards, shard_of,
 };
 pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,

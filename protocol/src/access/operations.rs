@@ -161,9 +161,10 @@ impl Judge<'_> {
 
     fn actors(&mut self, ActorOperation { kind, action }: &ActorOperation) -> Result<(), Forbidden> {
         match action {
-            ActorAction::Send { .. } | ActorAction::SendEach { .. } | ActorAction::NoteStart { .. } => {
-                self.need(ClientRole::Submitter, AccessScope::Name(&kind.name))
-            }
+            ActorAction::Send { .. }
+            | ActorAction::SendEach { .. }
+            | ActorAction::NoteStart { .. }
+            | ActorAction::NoteMismatch(_) => self.need(ClientRole::Submitter, AccessScope::Name(&kind.name)),
             ActorAction::Report { session, reports } => {
                 self.need(ClientRole::Submitter, AccessScope::Name(&kind.name))?;
                 self.session(*session)?;

@@ -117,6 +117,9 @@ impl State {
                 });
                 Ok(Answer::Actors(ActorAnswer::SentEach(sent.collect())))
             }
+            ActorAction::NoteMismatch(settings) => {
+                self.rights.shards.note_mismatch(kind, settings.clone(), self.time).map(|()| Answer::Ok)
+            }
             // A host reports that a singleton has not started or a sharded actor is stuck, or withdraws that report.
             ActorAction::NoteStart { failure } => self.note_start(kind, failure.as_deref()).map(|()| Answer::Ok),
         }
@@ -254,7 +257,7 @@ impl ActorAction {
             Self::Send { received: ids, .. } | Self::RetryDead(ids) | Self::RemoveDead(ids) => ids.len(),
             Self::Report { reports, .. } => reports.iter().map(HostReport::steps).sum(),
             Self::SendEach { received, .. } => received.len(),
-            Self::Remove(_) | Self::RemoveEdition { .. } | Self::NoteStart { .. } => 1,
+            Self::Remove(_) | Self::RemoveEdition { .. } | Self::NoteStart { .. } | Self::NoteMismatch(_) => 1,
         }
     }
 }

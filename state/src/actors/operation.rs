@@ -15,7 +15,7 @@ use crate::bounds::check_key;
 use crate::types::{MessageId, SessionId};
 #[cfg(doc)]
 use crate::{ActorAnswer, Answer};
-use crate::{Refused, SetId, SetPurpose, shard_of};
+use crate::{KindSettings, Refused, SetId, SetPurpose, shard_of};
 
 /// The address of a durable actor or a singleton.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -84,6 +84,9 @@ pub enum ActorAction {
         /// The [`ActorView::edition`](crate::ActorView::edition) that the caller has read.
         edition: u64,
     },
+    /// Records for operators that a process uses a kind of sharded actor with other settings than the kind's hosts.
+    /// Answered with [`Answer::Ok`], or [`Refused::NotFound`] if the kind has no hosts.
+    NoteMismatch(KindSettings),
 }
 
 /// A message of a client for an actor.
@@ -150,6 +153,7 @@ impl ActorOperation {
             ActorAction::SendEach { messages, received } => {
                 messages.iter().map(|(key, message)| 5 + key.len() + message.size()).sum::<usize>() + 9 * received.len()
             }
+            ActorAction::NoteMismatch(settings) => 20 + settings.host.as_ref().map_or(0, |(name, _)| name.len()),
             ActorAction::NoteStart { failure } => failure.as_ref().map_or(0, String::len),
         };
         30 + self.kind.name.len() + content

@@ -17,7 +17,7 @@ use crate::bounds::MAX_PAGE;
 use crate::digest::Tag;
 use crate::table::Row;
 use crate::types::{ClusterTime, Revision, SessionId};
-use crate::{Refused, SetId, SetPurpose, State};
+use crate::{KindSettings, Refused, SetId, SetPurpose, State};
 
 /// One actor of a kind, or a singleton, that makes no progress although it has hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,6 +47,15 @@ pub enum StuckCause {
     NotStarted(String),
     /// The host of a sharded actor has reported this trouble.
     Reported(String),
+    /// A process uses a kind of sharded actor with other settings than its hosts.
+    Mismatch {
+        /// The settings of that process.
+        reported: KindSettings,
+        /// The version of the hosts.
+        version: u32,
+        /// Their number of shards.
+        shards: u32,
+    },
 }
 
 /// The last report that a singleton has not started, or that a sharded actor is stuck. It expires, because the
@@ -71,7 +80,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns the stuck actors of the singletons and kinds with this prefix, at most one for each. A kind that has
+    /// Returns the stuck actors of the singletons and kinds with this prefix, at most one for each, and the
+    /// mismatched settings of sharded actors. A kind that has
     /// waiting messages but no stuck actor yields `None`, so that the caller can limit the number of kinds that it
     /// visits.
     pub(crate) fn stuck_actors(&self, prefix: &str) -> impl Iterator<Item = Option<StuckActor>> {
@@ -89,7 +99,8 @@ impl State {
             )
         };
         let reported = reports(SetPurpose::Singleton, StuckCause::NotStarted)
-            .chain(reports(SetPurpose::Application, StuckCause::Reported));
+            .chain(reports(SetPurpose::Application, StuckCause::Reported))
+            .chain(self.rights.shards.mismatches(prefix, self.time));
 
         // Then each kind of durable actor with waiting messages is checked for the three other causes.
         let kinds = self.actors.counts.range(SetId::new(SetPurpose::Actors, prefix)..);

@@ -92,6 +92,7 @@ impl Operation {
             Self::Schedule(ScheduleOperation::IfEdition { .. } | ScheduleOperation::ResumeLocal { .. })
             | Self::Actors(ActorOperation { action: ActorAction::RemoveEdition { .. }, .. }) => Version::V12,
             Self::Shards(ShardOperation { action: ShardAction::HandOver(_), .. }) => Version::V12,
+            Self::Actors(ActorOperation { action: ActorAction::NoteMismatch(_), .. }) => Version::V12,
             Self::Job(_, action) => action.since(),
             Self::Schedule(
                 ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },

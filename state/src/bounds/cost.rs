@@ -77,7 +77,7 @@ impl State {
                     .iter()
                     .map(|it| if let HostWork::Release(running) = &it.work { SEVERAL + running.len() } else { 1 })
                     .sum(),
-                ActorAction::NoteStart { .. } => 1,
+                ActorAction::NoteStart { .. } | ActorAction::NoteMismatch(_) => 1,
                 ActorAction::Remove(_) | ActorAction::RemoveEdition { .. } => PAGE,
                 ActorAction::RetryDead(letters) | ActorAction::RemoveDead(letters) => letters.len(),
             },

@@ -640,6 +640,7 @@ impl Rights {
                 (_, ImagePart::Shards(id, set)) => fresh.shards.restore(&id, set),
                 (_, ImagePart::Revocations(id, times)) => fresh.shards.restore_revocations(&id, times),
                 (_, ImagePart::Handovers(id, grants)) => fresh.shards.restore_handovers(&id, grants),
+                (_, ImagePart::Mismatch(id, report)) => fresh.shards.restore_mismatch(&id, report),
                 (_, ImagePart::LaterTokens(id, grant, tokens)) => fresh.shards.restore_later_tokens(id, grant, tokens),
                 (Some(right), ImagePart::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
                 (_, other) => panic!("no part of a right: {other:?}"),

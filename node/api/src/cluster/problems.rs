@@ -133,6 +133,9 @@ words! {
         /// A mailbox is blocked: it is waiting for newer code, for a former host, or behind a failing message. Or a
         /// sharded actor has made no progress for ten seconds. The subject is the actor type.
         ActorStuck = "actor-stuck",
+        /// A node or a sender has another version or number of shards than the hosts of a type of sharded actor. The
+        /// subject is the actor type.
+        ActorMismatch = "actor-mismatch",
         /// A singleton fails to start, or hangs in its start or in a handler. The subject is the singleton.
         SingletonDown = "singleton-down",
         /// A node has the only copy of some outputs, although the cluster has other nodes. The subject is the node.

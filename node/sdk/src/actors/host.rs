@@ -55,8 +55,8 @@ use protocol::client::{CallWork, Consistency};
 use protocol::hosting::{ActorHost, HostInput, HostOrder};
 use protocol::state::bounds::MAX_SHARDS;
 use protocol::state::{
-    ActorQuery, Answer, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation,
-    UnexpectedAnswer,
+    ActorQuery, Answer, KindSettings, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction,
+    ShardOperation, UnexpectedAnswer,
 };
 use protocol::{Fence, SessionId};
 use tokio::sync::{mpsc, watch};
@@ -64,7 +64,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::spread;
+use super::{mismatch, spread};
 use crate::client::{Client, ClientInternals as _, polling, until_answered};
 use crate::coordination::session::Session;
 use crate::error::Error;
@@ -183,6 +183,11 @@ impl ActorHosts {
             if hosted.kind.purpose == SetPurpose::Singleton {
                 singletons.push((hosted.kind.clone(), signals.running.subscribe()));
                 hosts.singletons.push(signals.clone());
+            }
+            if matches!(hosted.driver, SessionDriver::Links(_)) {
+                let settings = KindSettings { version: hosted.version, host: Some((node.into(), hosted.shards)) };
+                let report = mismatch::report(client.clone(), hosted.kind.clone(), settings);
+                hosts.tasks.spawn(signals.leaving.clone().run_until_cancelled_owned(report).map(drop));
             }
             hosts.kinds.push(signals.clone());
             hosts.tasks.spawn(hosted.host_until_leaving(client.clone(), node.into(), signals));

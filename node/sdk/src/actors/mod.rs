@@ -11,6 +11,7 @@ mod errors;
 pub mod host;
 mod kind;
 mod methods;
+mod mismatch;
 mod outbox;
 mod own_turn;
 #[cfg(feature = "ractor-0-16")]

@@ -23,6 +23,7 @@
 mod balance;
 mod handovers;
 mod later_tokens;
+mod mismatches;
 mod revocations;
 mod types;
 
@@ -33,6 +34,8 @@ use imbl::OrdMap;
 
 pub(crate) use self::handovers::Handovers;
 pub(crate) use self::later_tokens::LaterTokens;
+pub(crate) use self::mismatches::Mismatch;
+pub use self::mismatches::{KindSettings, MISMATCH_KEEP};
 pub(crate) use self::revocations::Revocations;
 pub use self::revocations::StuckShards;
 pub use self::types::*;
@@ -59,6 +62,8 @@ pub(crate) struct Shards {
     later_tokens: Table<LaterTokens>,
     /// For each set, the revoked grants whose shards may already be granted again.
     handovers: Table<Handovers>,
+    /// For each kind of sharded actor, the last process that has reported other settings than its hosts have.
+    mismatches: Table<Mismatch>,
     pub(super) rules: Rules,
 }
 
@@ -194,6 +199,7 @@ impl Shards {
         step.changes.push(ClusterChange::Shards(Box::new(ShardChange { set: id.clone(), members })));
         if set.members.is_empty() {
             self.sets.remove(id);
+            self.mismatches.remove(id);
         } else {
             self.sets.insert(id, Arc::new(ShardSet { revision: *step.revision, ..set }));
         }
@@ -223,8 +229,8 @@ impl Shards {
 
     /// Returns the hash of all sets.
     pub(super) fn digest(&self) -> u64 {
-        let Self { sets, revocations, later_tokens, handovers, .. } = self;
-        [revocations.digest(), later_tokens.digest(), handovers.digest()]
+        let Self { sets, revocations, later_tokens, handovers, mismatches, .. } = self;
+        [revocations.digest(), later_tokens.digest(), handovers.digest(), mismatches.digest()]
             .into_iter()
             .fold(sets.digest(), u64::wrapping_add)
     }
@@ -279,8 +285,15 @@ impl Shards {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let revocations = self.revocations.into_rows().map(|(id, times)| Item::Revocations(id, times));
         let tokens = self.later_tokens.into_rows().map(|((id, grant), tokens)| Item::LaterTokens(id, grant, tokens));
+        let mismatches = self.mismatches.into_rows().map(|(id, report)| Item::Mismatch(id, report));
         let handovers = self.handovers.into_rows().map(|(id, grants)| Item::Handovers(id, grants));
-        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set)).chain(revocations).chain(tokens).chain(handovers)
+        self.sets
+            .into_rows()
+            .map(|(id, set)| Item::Shards(id, set))
+            .chain(revocations)
+            .chain(tokens)
+            .chain(handovers)
+            .chain(mismatches)
     }
 
     /// Adds a set from a snapshot image. Returns false if it is invalid or a duplicate.

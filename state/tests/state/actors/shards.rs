@@ -237,6 +237,37 @@ fn only_the_newest_code_holds_shards_while_it_runs() {
 }
 
 #[test]
+fn other_settings_are_shown_while_they_are_reported_and_differ() {
+    let mut world = World::new();
+    let report = |world: &mut World, settings: &KindSettings| {
+        let action = ActorAction::NoteMismatch(settings.clone());
+        world.client(Operation::Actors(ActorOperation { kind: regions(), action }))
+    };
+    let shown = |world: &World| world.state.stalls("reg").actors.pop().map(|stuck| stuck.cause);
+    let sender = KindSettings { version: 2, host: None };
+    let host = KindSettings { version: 1, host: Some(("n2".into(), 8)) };
+    assert_eq!(report(&mut world, &sender), Answer::Refused(Refused::NotFound));
+
+    let first = world.join_set(&regions(), 4, 1);
+    for reported in [host, sender.clone()] {
+        report(&mut world, &reported);
+        assert_eq!(shown(&world), Some(StuckCause::Mismatch { reported, version: 1, shards: 4 }));
+        world.assert_restorable();
+    }
+    world.advance(MISMATCH_KEEP);
+    world.replace_client();
+    assert_eq!(shown(&world), None);
+
+    report(&mut world, &sender);
+    let second = world.join_set(&regions(), 4, 2);
+    assert_eq!(shown(&world), None, "the hosts have caught up");
+    for session in [first, second] {
+        world.kill_session(session);
+    }
+    world.assert_restorable();
+}
+
+#[test]
 fn after_a_restoration_shards_wait_for_the_sessions_of_their_former_holders() {
     let mut world = World::new();
     let former = world.join_set(&regions(), 2, 0);

@@ -3,7 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use protocol::state::{Query, Stalls, StuckCause};
+use futures_util::future::join_all;
+use protocol::state::{
+    Answer, KindSettings, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, Stalls, StuckCause,
+};
 use ractor_cluster::RactorClusterMessage;
 use sdk::client::ClientInternals as _;
 use tenure::actor::{ActorFailure, Sharded};
@@ -92,6 +95,48 @@ fn a_caller_learns_why_its_call_failed() {
 }
 
 #[test]
+fn a_sender_with_another_version_is_a_problem() {
+    with_diaries(1, Sharded::new("diary").version(2), async |cluster, _| {
+        let (client, _old) = (cluster.client(0).timeout(LONG), diaries(&cluster.client(0)));
+        let reported = KindSettings { version: 0, host: None };
+        let expected = [StuckCause::Mismatch { reported, version: 2, shards: 256 }];
+        until(async || stuck_causes(&client).await == expected).await;
+    });
+}
+
+#[test]
+fn a_node_with_another_version_or_number_of_shards_is_a_problem() {
+    for (version, shards) in [(3, 256), (2, 16)] {
+        with_diaries(1, Sharded::new("diary").version(2), async |cluster, _| {
+            let client = cluster.client(0).timeout(LONG);
+            // A member with the other settings takes the place of the host, which keeps trying to join again.
+            let (set, session) = (SetId::new(SetPurpose::Application, "diary"), client.session(LONG).await.unwrap());
+            let change = |session, action| Operation::Shards(ShardOperation { set: set.clone(), session, action });
+            let join = ShardAction::Join { count: shards, value: "other".into(), version };
+            until(async || {
+                let members = client.shards("diary", 256).holders().await.unwrap().members;
+                join_all(members.iter().map(|it| client.write(change(it.session, ShardAction::Leave)))).await;
+                client.write(change(session.id(), join.clone())).await == Ok(Answer::Ok)
+            })
+            .await;
+            until(async || match &stuck_causes(&client).await[..] {
+                [StuckCause::Mismatch { reported, version: hosted, shards: count }] => {
+                    (reported.version, *hosted, *count) == (2, version, shards)
+                        && matches!(reported.host, Some((_, 256)))
+                }
+                _ => false,
+            })
+            .await;
+        });
+    }
+}
+
+async fn stuck_causes(client: &Client) -> Vec<StuckCause> {
+    let stalls = Stalls::try_from(client.read(Query::Stalls { prefix: "".into() }).await.unwrap()).unwrap();
+    Vec::from_iter(stalls.actors.into_iter().map(|stuck| stuck.cause))
+}
+
+#[test]
 fn a_message_that_the_host_cannot_read_is_counted() {
     #[derive(RactorClusterMessage)]
     enum Newer {
@@ -111,10 +156,7 @@ fn a_message_that_the_host_cannot_read_is_counted() {
 fn a_stuck_handler_is_a_problem_until_it_returns() {
     on_one_and_three_nodes(Sharded::new("diary").stop_timeout(Duration::from_secs(2)), async |cluster, diary| {
         let (client, closed) = (cluster.client(0).timeout(LONG), diary.gate.lock().await);
-        let causes = async || {
-            let stalls = Stalls::try_from(client.read(Query::Stalls { prefix: "".into() }).await.unwrap()).unwrap();
-            Vec::from_iter(stalls.actors.into_iter().map(|stuck| stuck.cause))
-        };
+        let causes = async || stuck_causes(&client).await;
         diaries(&client).send("ada", Request::Wait(Vec::new())).await.unwrap();
         until(async || matches!(&causes().await[..], [StuckCause::Reported(why)] if why.starts_with("`ada` on n")))
             .await;

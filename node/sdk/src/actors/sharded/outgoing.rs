@@ -28,11 +28,12 @@ use protocol::Nanos;
 use protocol::sharding::{
     CAST_TIMEOUT, DeliveryFailure, MessageToSend, SenderInput, SenderOrder, ShardFrame, ShardPlacement, ShardSender,
 };
-use protocol::state::{ActorFailure, SetId};
+use protocol::state::{ActorFailure, KindSettings, SetId};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
 use super::{Sharded, placement};
+use crate::actors::mismatch;
 use crate::actors::plain::envelope;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -359,7 +360,9 @@ impl EndSenderOnDrop {
     /// Runs the task of the sender: follows the placement, and receives responses, until the links end.
     async fn run(self, client: Client, deliveries: Deliveries) {
         let outgoing = &*self.0;
+        let settings = KindSettings { version: outgoing.version, host: None };
         tokio::select! {
+            never = mismatch::report(client.clone(), outgoing.set.clone(), settings) => match never {},
             never = placement::follow(&client, &outgoing.set, |placement| outgoing.place(placement)) => match never {},
             () = outgoing.receive(deliveries) => {}
         }

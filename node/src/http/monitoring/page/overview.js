@@ -101,7 +101,8 @@ function target({ code, subject, task }) {
     case "failing-schedule": return ["Its runs", `#/schedules/${enc(subject)}`];
     case "held-tasks": return ["Held tasks", "#/tasks?state=held"];
     case "dead-tasks": return ["Dead tasks", "#/tasks?state=dead"];
-    case "no-host": case "mailbox-full": case "actor-stuck": case "singleton-down": return ["Actors", "#/actors"];
+    case "no-host": case "mailbox-full": case "actor-stuck": case "actor-mismatch":
+    case "singleton-down": return ["Actors", "#/actors"];
     case "dead-letters": return ["Dead letters", `#/actors/${enc(subject)}?dead`];
     case "no-worker": return ["Waiting tasks", address("tasks", { state: "waiting", kind: subject })];
     default: return task ? [task, `#/tasks/${enc(task)}`] : null;

@@ -8,7 +8,7 @@
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::state::bounds::MAX_MAILBOX;
-use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, Query, StuckActor, StuckCause};
+use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, KindSettings, Query, StuckActor, StuckCause};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -119,12 +119,39 @@ pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProb
             let hint = "the log of that node names all such actors; give their requests a timeout, or restart the node";
             warning(ProblemCode::ActorStuck, name, message, hint)
         }
+        StuckCause::Mismatch { reported, version, shards } => mismatch(name, reported, *version, *shards),
         StuckCause::NotStarted(why) => {
             let message =
                 format!("the singleton `{}` does not start or respond: {}", name.escape_debug(), why.escape_debug());
             critical_if(true, warning(ProblemCode::SingletonDown, name, message, "see the logs of its nodes"))
         }
     }
+}
+
+/// Returns the problem of a process whose settings differ from the `version` or the `shards` of a kind's hosts.
+fn mismatch(name: &str, reported: &KindSettings, version: u32, shards: u32) -> ClusterProblem {
+    let (kind, own) = (name.escape_debug(), reported.version);
+    let (message, hint) = match &reported.host {
+        Some((node, count)) if *count != shards => (
+            format!(
+                "{} cannot host the kind `{kind}`: it has {count} shards, and the hosts {shards}",
+                node.escape_debug()
+            ),
+            "give all nodes the same number of shards; it can change only while no host runs",
+        ),
+        Some((node, _)) => (
+            format!(
+                "{} hosts no actors of the kind `{kind}`: it has version {own}, and the hosts {version}",
+                node.escape_debug()
+            ),
+            "finish the deployment, or stop the nodes with the higher version; other nodes may differ, too",
+        ),
+        None => (
+            format!("a sender cannot reach the kind `{kind}`: it has version {own}, and the hosts {version}"),
+            "deploy the same version to all senders and hosts; the sender's messages fail until then",
+        ),
+    };
+    warning(ProblemCode::ActorMismatch, name, message, hint)
 }
 
 fn report_full_mailbox(subject: &str, who: &str, report: &ProblemReport) {
