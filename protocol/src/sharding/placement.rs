@@ -27,6 +27,8 @@ pub struct ShardPlacement {
     former: BTreeMap<usize, Vec<ShardOwner>>,
     /// All hosts that have a shard, including those that are giving it up.
     pub(super) hosts: BTreeSet<Endpoint>,
+    /// The version of the message type at the hosts that get the shards, if there are any.
+    pub(super) version: Option<u32>,
 }
 
 /// The holder of a shard.
@@ -43,7 +45,7 @@ impl ShardPlacement {
     /// given session, if it has one.
     #[must_use]
     pub fn of(set: &ShardSet, host_of: impl Fn(SessionId) -> Option<Endpoint>) -> Self {
-        let mut placement = Self { holders: vec![None; set.count as usize], ..Self::default() };
+        let mut placement = Self { holders: vec![None; set.count as usize], version: set.version(), ..Self::default() };
         let mut grants = Vec::from_iter(set.grants().filter(|(_, grant)| grant.shard < set.count));
         grants.order_by_key(|(_, grant)| grant.fence);
         // A holder without an address cannot be asked to vacate, so its shard is of no use until that grant ends.

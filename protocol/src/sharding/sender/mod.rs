@@ -188,6 +188,24 @@ impl ShardSender {
         self.placement.as_ref().is_some_and(ShardPlacement::is_empty)
     }
 
+    /// Returns true if the sender has no placement yet, so that [`check_version`](Self::check_version) cannot tell
+    /// anything. An urgent shutdown does not wait for one.
+    #[must_use]
+    pub fn awaits_placement(&self) -> bool {
+        self.placement.is_none() && !self.is_shutdown_urgent
+    }
+
+    /// Checks that the hosts can read this sender's messages, as far as the placement tells.
+    ///
+    /// # Errors
+    ///
+    /// [`DeliveryFailure::OtherVersion`], with which the hosts would reject a message.
+    pub fn check_version(&self) -> Result<(), DeliveryFailure> {
+        let other =
+            self.placement.as_ref().and_then(|placement| placement.version).filter(|host| *host != self.version);
+        other.map_or(Ok(()), |host| Err(DeliveryFailure::OtherVersion { host }))
+    }
+
     /// Accepts a message, and returns its id. The caller has checked [`has_room`](Self::has_room).
     pub fn submit(&mut self, now: Nanos, key: &Arc<str>, submission: MessageToSend, orders: &mut SenderOrders) -> u64 {
         let (id, MessageToSend { body, call_depth, timeout }) = (self.next_id(), submission);

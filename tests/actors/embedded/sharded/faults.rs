@@ -89,6 +89,8 @@ fn a_caller_learns_why_its_call_failed() {
 
         let old = client.sharded::<Request>("diary").unwrap().call("ada", Request::Fence).await.unwrap_err();
         assert!(old.to_string().contains("version 0, but the actor has version 2") && !old.maybe_applied(), "{old}");
+        let outdated = cluster.connect().await.unwrap().timeout(LONG).sharded::<Request>("diary").unwrap();
+        assert_eq!((outdated.send("ada", Request::Note(1)).await, outdated.dropped()), (Err(old), 0));
         let misspelt = client.timeout(Duration::from_secs(2)).sharded::<Request>("dairy").unwrap();
         assert_eq!(misspelt.call("ada", Request::Fence).await, Err(Error::NoHost("dairy".into())));
     });

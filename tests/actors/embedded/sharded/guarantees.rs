@@ -81,6 +81,8 @@ fn a_slow_actor_slows_down_only_its_own_senders() {
         let client = cluster.client(0);
         let closed = diary.gate.lock().await;
         let impatient = client.clone().timeout(Duration::from_millis(100)).sharded::<Request>("diary").unwrap();
+        // The first message waits for the placement, which may take longer than that timeout.
+        diaries(&client).call("other", Request::Fence).await.unwrap();
         let mut accepted = 0;
         while impatient.send("slow", Request::Wait(vec![0; 1 << 19])).await.is_ok() {
             accepted += 1;

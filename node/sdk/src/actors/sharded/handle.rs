@@ -122,14 +122,20 @@ impl<M: Message> ShardedActors<M> {
     ///
     /// # Errors
     ///
-    /// [`Error::ActorUnavailable`] if the buffer stays full for the timeout of the client, and [`Error::TooLarge`]. The
-    /// message was not sent then. Later failures are logged, and counted by [`dropped`](Self::dropped).
+    /// * [`Error::ActorUnavailable`] if the buffer stays full for the timeout of the client, or if the cluster does not
+    ///   respond in that time to the client's first request for the kind's hosts.
+    /// * [`Error::Actor`] if the hosts have another version.
+    /// * [`Error::TooLarge`], or the error with which the cluster refuses to name the hosts.
+    ///
+    /// The message was not sent then. Later failures are logged, and counted by [`dropped`](Self::dropped).
     pub async fn send(&self, key: impl AsRef<str>, message: M) -> Result<(), Error> {
         // `seal` encodes the message with the version 0, and splits off its reply port if it has one.
         let (key, (body, port)) = (checked_key(key.as_ref())?, envelope::seal(message, 0, MESSAGE_MAX)?);
         let depth = handler_depth().unwrap_or(0);
-        self.kind.wait_for_capacity(&key, depth, self.client.call_timeout()).await?;
-        self.kind.outgoing.cast(&key, body, port, depth)
+        let (outgoing, timeout) = (&self.kind.outgoing, self.client.call_timeout());
+        let admitted = tokio::time::timeout(timeout, outgoing.admit_cast(&key, depth)).await;
+        admitted.map_err(|_| outgoing.error(&key, DeliveryFailure::Expired, timeout))??;
+        outgoing.cast(&key, body, port, depth)
     }
 
     /// Calls the actor with this key, within the timeout of the client. `message` gets the port for the reply. Unlike

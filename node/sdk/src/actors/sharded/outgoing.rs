@@ -123,6 +123,21 @@ impl OutgoingMessages {
         self.wait_until(|sender| sender.has_room(key, depth)).await;
     }
 
+    /// Waits like [`wait_for_capacity`](Self::wait_for_capacity), and until the hosts are known. Returns an error if a
+    /// message could not be delivered, because a cast has no caller to tell later.
+    pub(super) async fn admit_cast(&self, key: &str, depth: u8) -> Result<(), Error> {
+        let is_decided = |state: &OutgoingState| {
+            let OutgoingState { sender, refusal, .. } = state;
+            refusal.is_some()
+                || sender.check_version().is_err()
+                || (!sender.awaits_placement() && sender.has_room(key, depth))
+        };
+        self.wait_for_state(is_decided).await;
+        let state = self.state.lock();
+        state.refusal.clone().map_or(Ok(()), Err)?;
+        state.sender.check_version().map_err(|why| self.explain(&state, key, why, Duration::ZERO))
+    }
+
     /// Waits until the messages for this key, or for all keys, are handled or have failed.
     pub(super) async fn flush(&self, key: Option<&str>) {
         self.wait_until(|sender| key.map_or(sender.messages() == 0, |key| !sender.has_messages_for(key))).await;
@@ -257,9 +272,13 @@ impl OutgoingMessages {
 
     /// Waits until the sender meets a condition, or has ended.
     async fn wait_until(&self, is_met: impl Fn(&ShardSender) -> bool) {
+        self.wait_for_state(|state| is_met(&state.sender)).await;
+    }
+
+    async fn wait_for_state(&self, is_met: impl Fn(&OutgoingState) -> bool) {
         let is_done = || {
             let state = self.state.lock();
-            state.has_ended || is_met(&state.sender)
+            state.has_ended || is_met(&state)
         };
         while !is_done() {
             // Check again after subscribing, or a notification between the check and the wait would be missed.
