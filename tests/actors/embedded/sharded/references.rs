@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use ractor::{call, cast};
 
 use super::diary::Request;
-use super::{diaries, on_one_and_three_nodes, with_diaries};
+use super::{diaries, on_one_and_three_nodes, until, with_diaries};
 
 #[test]
 fn a_reference_can_be_drained_at_once() {
@@ -18,6 +18,21 @@ fn a_reference_can_be_drained_at_once() {
             ada.drain_and_wait(None).await.unwrap();
             assert_eq!(diary.notes("ada").last(), Some(&number));
         }
+        assert_eq!(diaries.dropped(), 0);
+    });
+}
+
+#[test]
+fn a_reference_that_is_stopped_or_killed_counts_as_a_loss() {
+    with_diaries(1, "diary".into(), async |cluster, _| {
+        let diaries = diaries(&cluster.client(0));
+        let [stopped, killed] = ["ada", "bob"].map(|key| diaries.actor(key).unwrap());
+        cast!(stopped, Request::Note(1)).unwrap();
+        stopped.stop_and_wait(None, None).await.unwrap();
+        assert_eq!(diaries.dropped(), 1);
+        cast!(killed, Request::Note(1)).unwrap();
+        killed.kill();
+        until(async || diaries.dropped() == 2).await;
     });
 }
 

@@ -102,8 +102,8 @@ impl<M: Message> ShardedActors<M> {
     /// This is a bridge for code that expects an `ActorRef`; otherwise prefer [`send`](Self::send) and
     /// [`call`](Self::call). Each reference is a local actor of its own, which takes memory until you `drain` it. That
     /// affects neither the sharded actor nor other references, and `drain_and_wait` returns when its messages are
-    /// handled. `stop` discards the messages that are still in its mailbox, as it does for any ractor actor, and
-    /// [`dropped`](Self::dropped) cannot count those.
+    /// handled. `stop` discards the messages that are still in its mailbox, as it does for any ractor actor. Their
+    /// number is unknown, so [`dropped`](Self::dropped) counts one for each reference that is stopped or killed.
     ///
     /// ractor does not tell when a reference is no longer used. So if a client has 1,024 references more than keys, it
     /// logs a warning and returns an existing reference, unless one for that key has been drained or stopped before.

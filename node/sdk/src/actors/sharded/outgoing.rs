@@ -211,6 +211,12 @@ impl OutgoingMessages {
         self.count_dropped(&mut self.state.lock(), key, why);
     }
 
+    /// Counts one for a mailbox that ractor has discarded with an unknown number of messages.
+    pub(super) fn count_possible_loss(&self) {
+        self.state.lock().dropped += 1;
+        self.dropped_metric.increment(1);
+    }
+
     fn count_dropped(&self, state: &mut OutgoingState, key: &str, why: &Error) {
         state.dropped += 1;
         self.dropped_metric.increment(1);

@@ -10,8 +10,12 @@
 //! `ShardedKind::reference` creates a `Reference`, whose `handle` adds each message to `outgoing`, the client's buffer
 //! for this actor type. `ReferenceTable` lists the references that are alive.
 //!
+//! ractor discards the mailbox of an actor that is stopped or killed, and does not tell whether it had messages. So each
+//! such end of a reference counts as one message that may be lost.
+//!
 //! # Invariants
 //!
+//! * A reference that is not drained never ends without raising the count of dropped messages.
 //! * A new reference forwards nothing before the earlier references for its key have forwarded the messages that they
 //!   had. So `cast!(actor(key), a); cast!(actor(key), b)` keeps its order.
 
@@ -47,6 +51,7 @@ struct ReferenceTable {
     /// The serial number of the newest reference.
     last_number: u64,
     has_warned: bool,
+    has_warned_of_stop: bool,
 }
 
 #[derive(Default)]
@@ -218,7 +223,14 @@ impl<M: Message> Actor for Reference<M> {
         Ok(())
     }
 
-    async fn post_stop(&self, _: ActorRef<M>, _: &mut Self::State) -> Result<(), ActorProcessingErr> {
+    async fn post_stop(&self, myself: ActorRef<M>, _: &mut Self::State) -> Result<(), ActorProcessingErr> {
+        // An actor can be told to stop only once, so this fails immediately if `stop` rather than `drain` has led here.
+        if unconstrained(myself.stop_and_wait(None, None)).now_or_never().is_some_and(|told| told.is_err()) {
+            self.kind.outgoing.count_possible_loss();
+            if !std::mem::replace(&mut self.kind.references.0.lock().has_warned_of_stop, true) {
+                tracing::warn!(key = ?self.key, "a stopped reference to a sharded actor may have lost messages; drain it instead");
+            }
+        }
         self.close();
         self.kind.outgoing.flush(Some(&self.key)).await;
         Ok(())
@@ -227,6 +239,11 @@ impl<M: Message> Actor for Reference<M> {
 
 impl<M> Drop for Reference<M> {
     fn drop(&mut self) {
+        // Without `post_stop`, the reference was killed, or its runtime is shutting down. The latter is the usual end of
+        // an idle reference, so it is not logged.
+        if !self.closed.is_cancelled() {
+            self.kind.outgoing.count_possible_loss();
+        }
         self.close();
     }
 }
