@@ -21,6 +21,10 @@ impl Canonical {
     pub(crate) fn of(value: &impl Serialize) -> Option<Self> {
         serde_json::to_vec(&Sorted(value)).ok().map(Self)
     }
+
+    pub(crate) fn json(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 /// A value whose hash maps and hash sets are serialized in a fixed order. A map with `#[serde(flatten)]` is not sorted,

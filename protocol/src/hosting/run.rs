@@ -16,6 +16,7 @@
 //! * The turns of a run fit into one operation.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -86,6 +87,10 @@ impl BatchRun {
             Err(_) if !message.is_call && is_on(Bug::SkipsFailedMessages) => Ok(Bytes::new()),
             result => result,
         };
+        // The message is not at fault if this code cannot read the state, so it must outlast the code.
+        if !message.is_call && matches!(result, Err(ActorFailure::UnreadableState(_))) {
+            self.retry = UNTIL_READABLE;
+        }
         // A failure that is not returned as a reply may be retried, and later messages must not overtake it. So the run
         // ends.
         if result.as_ref().is_err_and(|failure| !self.retry.is_reply(message.is_call, failure)) {
@@ -158,6 +163,10 @@ pub fn check_readable(stored: u32, code: u32) -> Result<(), ActorFailure> {
 pub(super) fn too_large(size: usize, limit: usize, unit: &str) -> ActorFailure {
     ActorFailure::Refused(format!("{size} {unit} exceed the limit of {limit}"))
 }
+
+/// The policy for a one-way message whose actor's state this code cannot read. It waits for a host that can.
+const UNTIL_READABLE: ActorRetry =
+    ActorRetry::tries(u32::MAX).backoff(Duration::from_millis(100), Duration::from_secs(5)).except_calls();
 
 /// The size in bytes, and the number of effects, at which a run takes no further turn.
 const RUN_BYTES: usize = 128 * 1024;

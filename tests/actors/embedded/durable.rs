@@ -1,11 +1,16 @@
 //! Durable actors: failures of handlers and of hosts, effects, and states of other versions.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use protocol::state::{Query, Stalls};
+use sdk::client::ClientInternals as _;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tenure::actor::{ActorError, ActorFailure, DurableActor, MessageId, Turn};
 use tenure::prelude::*;
 
@@ -185,5 +190,68 @@ async fn a_state_is_upgraded_or_refused_and_never_reset() {
     let read = node.client().actor::<Puppet>("good").state().await;
     assert!(read.unwrap_err().to_string().contains("it has version 2"));
     assert_eq!(call("bad").await, Ok(-7.0));
+    node.shutdown(LONG).await;
+}
+
+/// An actor type whose state is `S`, always with the same version. A message merges JSON into the state.
+struct Person<S>(PhantomData<fn() -> S>);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Old {
+    name: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct New {
+    name: String,
+    #[serde(default)]
+    email: String,
+}
+
+impl<S: Default + Serialize + DeserializeOwned + std::marker::Send + 'static> DurableActor for Person<S> {
+    const KIND: &'static str = "person";
+    type State = S;
+    type Message = (String, String);
+    type Reply = Value;
+
+    async fn handle(
+        &self,
+        _: &mut Turn<Self>,
+        (field, value): Self::Message,
+        state: &mut S,
+    ) -> Result<Value, ActorError> {
+        let mut json = serde_json::to_value(&*state)?;
+        json[field] = value.into();
+        *state = serde_json::from_value(json.clone())?;
+        Ok(json)
+    }
+}
+
+#[tokio::test]
+async fn old_code_leaves_a_state_with_new_fields_to_newer_code() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = || Node::builder("fields").data_dir(folder.path());
+    let set = |field: &str, value: &str| (field.to_owned(), value.to_owned());
+
+    let node = builder().actor(Person::<New>(PhantomData)).start().await.unwrap();
+    node.client().timeout(LONG).actor::<Person<New>>("ada").call(set("email", "a@b")).await.unwrap();
+    node.shutdown(LONG).await;
+
+    let node = builder().actor(Person::<Old>(PhantomData)).start().await.unwrap();
+    let client = node.client().timeout(LONG);
+    let ada = client.actor::<Person<Old>>("ada");
+    let why = ada.call(set("name", "lost")).await.unwrap_err();
+    assert!(why.to_string().contains("would drop its field `email`") && !why.maybe_applied(), "{why}");
+    assert_eq!(ada.state().await.unwrap().unwrap().name, "", "reading loses nothing");
+    client.actor::<Person<Old>>("bob").call(set("name", "Bob")).await.unwrap();
+    // A message is reported as stuck only after the tries that would make it a dead letter.
+    ada.send(set("name", "Ada")).await.unwrap();
+    let stalls = async || Stalls::try_from(client.read(Query::Stalls { prefix: "".into() }).await.unwrap()).unwrap();
+    until(async || !stalls().await.actors.is_empty()).await;
+    node.shutdown(LONG).await;
+
+    let node = builder().actor(Person::<New>(PhantomData)).start().await.unwrap();
+    let ada = node.client().timeout(LONG).actor::<Person<New>>("ada");
+    assert_eq!(ada.call(set("other", "")).await.unwrap(), json!({ "name": "Ada", "email": "a@b", "other": "" }));
     node.shutdown(LONG).await;
 }

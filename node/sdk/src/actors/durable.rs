@@ -43,8 +43,9 @@ use super::{ActorError, Turn};
 pub trait DurableActor: Sized + Send + Sync + 'static {
     /// The name of the actor type. It must be unique in the cluster.
     const KIND: &'static str;
-    /// The version of the state. Raise it when older code must not touch the state any more. While a node with a higher
-    /// version runs, no node with a lower version hosts this actor type.
+    /// The version of the state. Raise it when you add, remove or rename a field. While a node with a higher version
+    /// runs, no node with a lower version hosts this actor type. Code with the same version does not touch a state that
+    /// has a field that it would drop.
     const VERSION: u32 = 1;
     /// The time after which a handler is dropped, and its turn fails.
     const TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,7 +77,7 @@ pub trait DurableActor: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// If the state cannot be read. It then stays as it is, and the messages of its actor fail.
+    /// If the state cannot be read. It then stays as it is. Calls of its actor fail, and other messages wait.
     fn upgrade(version: u32, json: &[u8]) -> Result<Self::State, ActorError> {
         let _ = version;
         Ok(serde_json::from_slice(json)?)

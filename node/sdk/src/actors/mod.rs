@@ -8,6 +8,7 @@ mod answers;
 mod call;
 mod durable;
 mod errors;
+mod fields;
 pub mod host;
 mod kind;
 mod methods;

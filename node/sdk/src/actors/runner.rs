@@ -13,10 +13,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::hosting::{BatchRun, Handled, HostInput};
-use protocol::state::ActorFailure::{self, Failed, UnreadableMessage};
+use protocol::state::ActorFailure::{self, Failed, UnreadableMessage, UnreadableState};
 use protocol::state::{ActorId, MessageBatch, SetId, SetPurpose};
+use serde::Serialize;
 
 use super::durable::{decode_state, encode};
+use super::fields::{self, is_reordering};
 use super::host::{ActorRunner, HostFutures, HostSession, Hosted};
 use super::{DurableActor, Turn, own_turn};
 use crate::canonical::Canonical;
@@ -78,17 +80,15 @@ async fn take_turn<A: DurableActor>(
     mut turn: Turn<A>,
     message: &[u8],
     run: &BatchRun,
-    state_cache: &mut Option<(Bytes, A::State)>,
+    state_cache: &mut Option<(Bytes, DecodedState<A::State>)>,
 ) -> Result<Handled, ActorFailure> {
     let stored = run.state()?;
-    let mut state = match (stored, state_cache.take()) {
+    let DecodedState { mut state, canonical: canonical_before } = match (stored, state_cache.take()) {
         (Some(stored), Some((json, state))) if stored == (&json, A::VERSION) => state,
-        (Some((json, version)), _) => decode_state::<A>(json, version)?,
-        (None, _) => A::State::default(),
+        (Some((json, version)), _) => read_state::<A>(json, version)?,
+        (None, _) => DecodedState::new(A::State::default()),
     };
     let message = serde_json::from_slice(message).map_err(|error| UnreadableMessage(error.to_string()))?;
-    // The canonical form lets the end of this function detect whether the handler has changed the state.
-    let canonical_before = Canonical::of(&state);
     let reply = actor.handle(&mut turn, message, &mut state).await.map_err(|error| error.0)?;
 
     let reply = encode("reply", &reply).map_err(Failed)?;
@@ -99,7 +99,7 @@ async fn take_turn<A: DurableActor>(
     // entries in different orders. The canonical form does not depend on that order.
     let is_state_unchanged = || canonical_before.is_some() && canonical_before == Canonical::of(&state);
     // True if the `known` JSON stands for the new state: it has the same bytes, or it is the state from before the turn
-    // in another order.
+    // in another order. JSON to which new code has added a field with a default is longer, so it is stored.
     let encodes_new_state =
         |known: &Bytes| *known == new_json || (is_reordering(known, &new_json) && is_state_unchanged());
     // A message that leaves the default state unchanged must not create an actor that does not exist.
@@ -116,21 +116,40 @@ async fn take_turn<A: DurableActor>(
         .clone();
     // The new state must be readable again, or it would fail all later turns. For example, JSON cannot represent NaN.
     let unreadable = |error| Failed(format!("the new state cannot be read back from JSON: {error}"));
-    *state_cache = Some((json_to_store.clone(), serde_json::from_slice(&json_to_store).map_err(unreadable)?));
+    let read_back = DecodedState::new(serde_json::from_slice::<A::State>(&json_to_store).map_err(unreadable)?);
+    if let Some(field) = read_back.lost_field(&json_to_store) {
+        return Err(Failed(format!("the new state loses its field `{}` when it is read back", field.escape_debug())));
+    }
+    *state_cache = Some((json_to_store.clone(), read_back));
     Ok(Handled { reply, state: Some(json_to_store), effects })
 }
 
-/// Returns true if both slices have the same bytes, in any order.
-///
-/// Suppose that new code has added a field with a default to the state. A turn that changes nothing then still produces
-/// longer JSON. This function returns false for it, so the new JSON is stored.
-fn is_reordering(one: &[u8], other: &[u8]) -> bool {
-    let counts = |bytes: &[u8]| {
-        let mut counts = [0u32; 256];
-        bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
-        counts
-    };
-    one.len() == other.len() && counts(one) == counts(other)
+/// A state as it is read from JSON.
+struct DecodedState<S> {
+    state: S,
+    /// Its canonical form, by which a turn detects whether the handler has changed the state.
+    canonical: Option<Canonical>,
+}
+
+impl<S: Serialize> DecodedState<S> {
+    fn new(state: S) -> Self {
+        Self { canonical: Canonical::of(&state), state }
+    }
+
+    /// Returns a field of the JSON from which the state was read, if writing the state would drop it.
+    fn lost_field(&self, json: &[u8]) -> Option<String> {
+        fields::lost_field(json, self.canonical.as_ref()?.json())
+    }
+}
+
+/// Reads a stored state for a turn. Only [`DurableActor::upgrade`] may drop fields.
+fn read_state<A: DurableActor>(json: &[u8], version: u32) -> Result<DecodedState<A::State>, ActorFailure> {
+    let decoded = DecodedState::new(decode_state::<A>(json, version)?);
+    let lost = if version == A::VERSION { decoded.lost_field(json) } else { None };
+    lost.map_or(Ok(decoded), |field| {
+        let remedy = "deploy the newer code, or raise `VERSION` if you have removed or renamed the field";
+        Err(UnreadableState(format!("this code would drop its field `{}`; {remedy}", field.escape_debug())))
+    })
 }
 
 /// The time after which no further turn joins a report, so that slow turns do not delay the replies of earlier ones.
