@@ -25,8 +25,11 @@ fn a_shard_has_one_holder_across_a_join_a_drain_and_a_kill() {
     set.until_held_by("aabb");
     assert_eq!((set.starts().len(), set.told.lines().len()), (6, 2), "two shards move, each after SIGTERM");
 
-    let table = out(&ask(&cluster, &["shards", NAME]));
-    assert_eq!(table.lines().skip(1).filter_map(|line| line.chars().last()).collect::<String>(), "aabb", "{table}");
+    let members = out(&ask(&cluster, &["shards", NAME]));
+    let rows = Vec::from_iter(members.lines().map(|line| Vec::from_iter(line.split_whitespace().skip(1)).join(" ")));
+    assert_eq!(rows, ["SHARDS MOVING STATE VALUE", "2 0 active a", "2 0 active b"]);
+    let table = out(&ask(&cluster, &["shards", NAME, "-o", "wide"]));
+    assert_eq!(table.lines().skip(1).filter_map(|line| line.chars().last()).collect::<String>(), "abab", "{table}");
     let row = table.lines().nth(1 + protocol::state::shard_of(b"ada", 4) as usize).expect("each shard has a row");
     let of_key = out(&ask(&cluster, &["shards", NAME, "--key", "ada"]));
     assert!(of_key.lines().skip(1).flat_map(str::split_whitespace).eq(row.split_whitespace()), "{of_key}");

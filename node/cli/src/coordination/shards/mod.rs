@@ -34,7 +34,7 @@ use crate::shell::frame::CommandFrame;
     mut_arg("command", |words| words.required(false).requires_all(["name", "count"]))
 )]
 pub struct Args {
-    /// Name of the shard set [default: list all sets]
+    /// Name of the shard set; without a command, list its members, or its shards with `-o wide` [default: list all sets]
     #[arg(value_parser = parse::name)]
     name: Option<String>,
     /// Number of shards; must be the same for all members

@@ -87,8 +87,19 @@ fn print(set: &Document<ShardSet>, output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => output.json(set),
         Format::Name => set.members.iter().for_each(|member| output.line(&member.session)),
-        Format::Table | Format::Wide => output.table(COLUMNS, &rows(set)),
+        Format::Table => output.table(MEMBER_COLUMNS, &Vec::from_iter(set.members.iter().map(member_row))),
+        Format::Wide => output.table(COLUMNS, &rows(set)),
     }
+}
+
+fn member_row(ShardMember { session, value, is_draining, grants }: &ShardMember) -> Vec<String> {
+    let moving = grants.iter().filter(|grant| grant.is_revoked).count();
+    let state = match (is_draining, grants.is_empty()) {
+        (true, _) => "draining",
+        (false, true) => "waiting",
+        (false, false) => "active",
+    };
+    vec![session.clone(), grants.len().to_string(), moving.to_string(), state.to_owned(), value.clone()]
 }
 
 /// Returns a row for each held shard, and then one for each member that holds none.
@@ -109,4 +120,5 @@ fn row(member: &ShardMember, grant: Option<&ShardGrant>) -> Vec<String> {
     vec![or_dash(shard), member.session.clone(), or_dash(fence), state.to_owned(), member.value.clone()]
 }
 
+const MEMBER_COLUMNS: &[&str] = &["SESSION", "SHARDS", "MOVING", "STATE", "VALUE"];
 const COLUMNS: &[&str] = &["SHARD", "SESSION", "FENCE", "STATE", "VALUE"];
