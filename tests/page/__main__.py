@@ -1,5 +1,5 @@
 """Opens every view of the web UI at /ui in headless Chromium, takes its quorum away, kills its master, logs in
-over HTTPS and during an outage, and uses it behind nginx.
+over HTTPS and during an outage, uses it behind nginx, and replaces its cluster.
 
 Usage: python3 tests/page TENURE FOLDER
 
@@ -17,16 +17,19 @@ sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import access
+import changes
 import dead_tasks
 import fleet
 import history
 import keys
 import lists
+import locks
 import logs
 import morning
 import named_jobs
 import outage
 import overview
+import replaced
 import resources
 import steps
 import tasks
@@ -46,6 +49,8 @@ def main(binary: str, pictures: Path) -> None:
 
         node = cluster.master()["http"]
         views.check(browser, node)
+        changes.check(browser, node)
+        locks.check(browser, cluster, node)
         tasks.check(browser, cluster, node)
         dead_tasks.check(browser, node)
         keys.check(browser, node)
@@ -61,6 +66,7 @@ def main(binary: str, pictures: Path) -> None:
         throughput.check(browser, cluster)
 
         overview.lose_quorum(browser, cluster)
+        overview.return_home(browser, cluster)
         master = cluster.master()
         took = overview.kill_master(browser, master)
         hosts = {each["http"] for each in cluster.nodes} | {""}
@@ -71,6 +77,7 @@ def main(binary: str, pictures: Path) -> None:
         browser.leave()
         browser.errors.clear()
         outage.check(browser, binary, secret)
+        replaced.check(browser, binary)
         print(f"the page is fine, and continued {took:.1f} s after its node had died")
 
 

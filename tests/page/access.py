@@ -9,8 +9,10 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+import changes
 from browser import Browser
 from nginx import nginx
+from outage import sign_in
 from processes import reserve_address, running
 
 KINDS = ["ours/a", "theirs/a", "exec"]
@@ -37,6 +39,12 @@ def log_in(browser: Browser, binary: str, secret: Path) -> None:
     with protected(binary, secret, "tenure") as (node, admin):
         for key in ("ours/a/1", "theirs/b/1"):
             subprocess.check_output([*admin, "kv", "put", key, "x"], stderr=subprocess.DEVNULL)
+        browser.navigate(f"https://{node}/ui")
+        for token in ("ключ", "wrong"):
+            browser.wait("document.querySelector('#login')?.open")
+            browser.run("document.querySelector('#login-why').replaceChildren()")
+            sign_in(browser, token)
+            browser.expect("not valid", within="#login[open] #login-why")
         for role, buttons in (("observer", 0), ("operator", 1)):
             enter(browser, node, [*admin, "token", "new", role, "--role", role])
             browser.go("workers")
@@ -63,6 +71,9 @@ def log_in(browser: Browser, binary: str, secret: Path) -> None:
             browser.expect(text)
         assert "theirs" not in browser.text()
         assert kinds_with_retry(browser) == ["ours/a"]
+        browser.go("keys?key=ours/a/1")
+        changes.save(browser, "ours/a/1", "over HTTPS")
+        assert subprocess.check_output([*admin, "kv", "get", "ours/a/1"], text=True).strip() == "over HTTPS"
 
 
 def add_cancelled_jobs(browser: Browser) -> None:
@@ -102,9 +113,7 @@ def enter(browser: Browser, node: str, command: list[str]) -> None:
     browser.leave()
     refusal = browser.navigate(f"https://{node}/ui")
     assert refusal is None, f"the page does not open over HTTPS: {refusal}"
-    browser.wait("document.querySelector('#login')?.open")
-    browser.run(f"document.querySelector('#token').value = {json.dumps(token)}")
-    browser.run("document.querySelector('#login-form').requestSubmit()")
+    sign_in(browser, token)
     browser.expect("Writes per second")
     assert "checked" not in browser.text("#problems"), browser.text("#problems")
 
@@ -115,6 +124,14 @@ def use_behind_nginx(browser: Browser, node: str) -> None:
         front = f"http://proxy.test:{proxy.rpartition(':')[2]}/ops"
         browser.open(f"{front}/")
         assert browser.run("location.pathname") == "/ops/ui", "a browser is sent to the page"
-        put = "api.ask('/v1/kv/behind', {method: 'PUT', text: 'nginx'})"
-        browser.run(f"void import('{front}/ui/api.js').then((api) => {put}).then(() => document.title = 'written')")
-        browser.wait("document.title === 'written'")
+        for view, text in (("overview", "Writes per second"), ("tasks", "Duration"), ("rights", "election")):
+            browser.go(view)
+            browser.expect(text)
+        # nginx would decode this name in a path, and resolve it to `edit/b`.
+        key = "edit/proxy//../b"
+        changes.edit(browser, key)
+        changes.save(browser, key, "behind nginx", "Create")
+        assert changes.stored(node, key)["value"] == "behind nginx"
+        browser.go("schedules")
+        browser.act("schedule page", "Pause", "✓ page is paused")
+        browser.look("behind-nginx")

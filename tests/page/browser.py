@@ -25,6 +25,19 @@ from processes import PATIENCE, running
 
 # The settings of an authority that Chromium trusts, as a message of Protocol Buffers.
 TRUSTED = bytes([0x0A, 2, 0x08, 3])
+CONFIRM = "window.confirm = (question) => Boolean(window.asked = question)"
+
+
+def group(subject: str) -> str:
+    """Return an expression for the group of buttons that change an object."""
+    return f"[...document.querySelectorAll('.actions')].find((each) => each.ariaLabel === {json.dumps(subject)})"
+
+
+def button(subject: str, text: str) -> str:
+    """Return an expression for one of these buttons."""
+    return (
+        f"[...{group(subject)}?.querySelectorAll('button') ?? []].find((each) => each.innerText === {json.dumps(text)})"
+    )
 
 
 def trust(profile: Path, authority: str) -> None:
@@ -194,10 +207,35 @@ class Browser:
 
     def click(self, name: str) -> None:
         """Click the first link or button of the view with this name. A question is confirmed, and kept as `asked`."""
-        self.run("window.confirm = (question) => Boolean(window.asked = question)")
+        self.run(CONFIRM)
         is_wanted = f"each => (each.ariaLabel ?? each.innerText) === {json.dumps(name)}"
         found = f"[...document.querySelectorAll('main :is(a, button)')].find({is_wanted})"
         self.wait(f"(found => (found?.click(), Boolean(found)))({found})")
+
+    def act(self, subject: str, text: str, message: str) -> None:
+        """Click a button that changes an object, and wait for its message."""
+        self.run(CONFIRM)
+        self.wait(f"(found => (found?.click(), Boolean(found)))({button(subject, text)})")
+        place = f"({group(subject)} ?? document.querySelector('#messages'))"
+        self.wait(f"{place}.querySelector('.message')?.textContent.includes({json.dumps(message)})")
+
+    def press(self, subject: str, text: str, count: int) -> None:
+        """Click such a button with the mouse. A `count` of 2 is the second click of a double click."""
+        self.run(CONFIRM)
+        self.wait(f"Boolean({button(subject, text)})")
+        box = self.run(f"{button(subject, text)}.getBoundingClientRect().toJSON()")
+        for event in ("mousePressed", "mouseReleased"):
+            point = {"x": box["x"] + 5, "y": box["y"] + 5}
+            self.call("Input.dispatchMouseEvent", type=event, button="left", clickCount=count, **point)
+
+    def stop_refreshing(self) -> None:
+        """Keep the view as it is, until the script calls `goOn()`."""
+        self.run("window.isStopped = false; window.gate = new Promise((open) => { window.goOn = open; }); null")
+        self.intercept("/v1/status", "(isStopped = true, gate.then(() => before(url)))")
+        self.wait("isStopped")
+
+    def resize(self, width: int) -> None:
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=844, deviceScaleFactor=1, mobile=False)
 
     def submit(self, **fields: str) -> None:
         """Fill in the first form of the view, and submit it."""
@@ -227,7 +265,7 @@ class Browser:
         text = self.run("document.querySelector('main').textContent")
         assert not any(word in text for word in ("undefined", "NaN", "[object")), text
         for width, scheme in ((390, "dark"), (1280, "light")):
-            self.call("Emulation.setDeviceMetricsOverride", width=width, height=844, deviceScaleFactor=1, mobile=False)
+            self.resize(width)
             self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
             wide = self.run("document.documentElement.scrollWidth")
             assert wide <= width, f"{name} is {wide} pixels wide on a screen with {width}"

@@ -34,15 +34,15 @@ def replay(browser: Browser, node: str, tasks: list[str]) -> None:
     browser.intercept(":replay", "held ? new Promise((release) => held.push(release)).then(real) : real()")
     browser.click("Replay all 350")
     browser.run("held.pop()()")
-    browser.expect("100 of 350 tasks replayed")
+    browser.expect("100 of 350 tasks replayed", within=".items .message")
     browser.look("replay")
     browser.click("Stop")
     browser.run("held.pop()()")
-    browser.expect("✓ 200 of 350", within="#notice")
+    browser.expect("✓ 200 of 350", within=".items .message")
     browser.click("Replay all 150")
     post(node, "/v1/tasks:drop", tasks=[tasks[210]])
     browser.run("held.pop()(); held = null")
-    browser.expect("✓ 149 of 150 tasks replayed; 1 no longer on record", within="#notice")
+    browser.expect("✓ 149 of 150 tasks replayed; 1 no longer on record", within="body")
     assert not send(node, "GET", f"/v1/tasks?dead&kind={KIND}")["tasks"]
 
 
@@ -66,7 +66,7 @@ def merge_lost_tasks(browser: Browser) -> None:
     browser.expect("The worker was lost")
     browser.click("Replay all 10,001")
     assert "may have run already" in browser.run("asked")
-    browser.expect("✕ 0 of 10,001 tasks replayed, then: no master", within="#notice")
+    browser.expect("✕ Replay all 10,001", "0 of 10,001 tasks replayed, then: no master", within=".items .message")
     browser.look("lost-group")
 
 

@@ -103,6 +103,9 @@ def what_failed(browser: Browser) -> None:
     more = "+" if "Next page" in browser.text() else ""
     assert count == f"{browser.count('[data-name=State] .bad')}{more}", browser.text()
     assert "\033" not in browser.text()
+    browser.click("Dead tasks, to replay →")
+    browser.expect("Dead tasks", within="h1")
+    browser.run("history.back()")
 
 
 def what_it_printed(browser: Browser, task: str) -> None:

@@ -18,6 +18,7 @@ def check(browser: Browser, node: str) -> None:
     browser.open(f"http://{node}/ui#/jobs/{NAME}")
     change(browser, node)
     waiting_lines(browser, node)
+    empty_lines(browser, node)
     missing_files(browser, node)
     browser.go("jobs")
     browser.check_console("404 (Not Found)")
@@ -42,7 +43,7 @@ def read(browser: Browser) -> None:
     browser.expect("sh -c", MARKUP, within=".tasks tbody tr")
     browser.click("Next page")
     browser.expect("line 51", within=".tasks tbody tr")
-    browser.submit(**{"from": "60"})
+    browser.submit(line="60")
     browser.expect("idle(line=60)", within=".tasks tbody tr")
     browser.click("failed or lost")
     browser.wait("document.querySelectorAll('.tasks tbody tr').length === 3")
@@ -74,7 +75,7 @@ def change(browser: Browser, node: str) -> None:
     browser.click("Resume")
     browser.expect("running", within="h1")
     browser.click("Retry")
-    browser.expect("✓ 3 tasks retried", within="#notice")
+    browser.expect("✓ 3 tasks retried", within=".actions .message")
     browser.click("Cancel the job")
     browser.expect("cancelled", within="h1")
     send(node, "DELETE", JOB)
@@ -94,6 +95,26 @@ def waiting_lines(browser: Browser, node: str) -> None:
     post(node, "/v1/jobs/second/cancel")
     send(node, "DELETE", "/v1/jobs/second")
     browser.open(f"http://{node}/ui#/jobs")
+
+
+def empty_lines(browser: Browser, node: str) -> None:
+    """The form leads to the line that a failure names, although empty lines have no task."""
+    send(node, "PUT", "/v1/jobs/gaps", b"{}")
+    lines = [{"number": number, "text": "x"} for number in (1, 2, 4, 5, 6, 9)]
+    tasks = [
+        {"kind": "exec", "payload": {"command": ["test", str(line["number"]), "!=", "5"]}, "retries": 0}
+        for line in lines
+    ]
+    post(node, "/v1/jobs/gaps/tasks", first=1, tasks=tasks, lines=lines)
+    post(node, "/v1/jobs/gaps/close", total=len(tasks))
+    browser.go("jobs/gaps")
+    browser.expect("line 5", within=".items")
+    for line, row in (("5", "#4, line 5"), ("7", "#6, line 9"), ("2", "#2")):
+        browser.submit(line=line)
+        browser.expect(row, within=".tasks td")
+    assert send(node, "GET", "/v1/jobs/gaps?wait=15s")["has_ended"]
+    browser.go("jobs")
+    send(node, "DELETE", "/v1/jobs/gaps")
 
 
 def missing_files(browser: Browser, node: str) -> None:

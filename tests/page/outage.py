@@ -99,7 +99,7 @@ def look_around(browser: Browser) -> None:
     browser.expect("n2", "n3", "% of ", within="#outage + section")
     browser.expect("Stale data", within="#notice")
     browser.expect("on-call (admin)", within="#health")
-    browser.expect(MARKUP, "⚠", "64.0 KiB", within="#quotas tbody tr")
+    browser.expect(MARKUP, "⚠", "64 KiB", within="#quotas tbody tr")
     browser.look("outage")
     for view in ("tasks", "history", "jobs", "workers", "rights", "actors", "schedules", "kinds", "events", "keys"):
         browser.go(view)

@@ -7,6 +7,7 @@ import os
 import signal
 from typing import Any
 
+import changes
 from browser import Browser
 from cluster import Cluster, frozen, post, send
 
@@ -17,6 +18,7 @@ FAILOVER = 3.0
 def check(browser: Browser, node: str) -> None:
     problem(browser, node)
     skipping_schedule(browser, node)
+    margin_and_prefix(browser)
     charts(browser)
     storage(browser)
     unchecked(browser)
@@ -50,6 +52,14 @@ def skipping_schedule(browser: Browser, node: str) -> None:
     send(node, "DELETE", "/v1/schedules/stuck")
 
 
+def margin_and_prefix(browser: Browser) -> None:
+    browser.go("overview")
+    browser.expect("3 of 3 voters; survives 1 failure", within=".cards")
+    owned = "(_, value) => value?.severity ? { ...value, prefix: 'photos/' } : value"
+    browser.intercept("/v1/problems", f"Response.json(JSON.parse(await (await real()).text(), {owned}))")
+    browser.expect("Belongs to photos/", within="#problems")
+
+
 def charts(browser: Browser) -> None:
     """A node that has run for a day shows its last hour, with scales."""
     sample = {"length_ms": 5000, "waiting": 1500, "running": 12, "done": 150, "failed_attempts": 10, "writes": 0}
@@ -72,7 +82,7 @@ def storage(browser: Browser) -> None:
     for archive, text in (
         ({"is_on": False, "tasks": 0}, "off: finished tasks stay in memory"),
         (whole, "5,000 tasks, 1.5 GiB on disk"),
-        ({**whole, "trimmed_to_ms": 7_200_000}, "7 days ⚠ trimmed to 2 h by the size limit of 1.0 GiB"),
+        ({**whole, "trimmed_to_ms": 7_200_000}, "7 days ⚠ trimmed to 2 h by the size limit of 1 GiB"),
     ):
         status = f"{{ ...await (await real()).json(), archive: {json.dumps(archive)} }}"
         browser.intercept("/v1/status", f"Response.json({status})")
@@ -96,14 +106,41 @@ def unchecked(browser: Browser) -> None:
 
 def lose_quorum(browser: Browser, cluster: Cluster) -> None:
     master = cluster.master()
-    with frozen([node for node in cluster.nodes if node is not master]):
-        browser.open(f"http://{master['http']}/ui")
+    node = master["http"]
+    send(node, "PUT", "/v1/jobs/stuck", b"{}")
+    with frozen([each for each in cluster.nodes if each is not master]):
+        browser.open(f"http://{node}/ui")
         browser.expect("no master", within="#health")
         browser.expect("no quorum", within="#problems.alarm")
         browser.expect("Writes per second")
         browser.look("without-a-quorum")
+        fail_to_pause(browser)
     browser.expect("★", within="#health")
+    assert browser.count(".message") == 0 and "quorum" not in browser.text("body"), "the message ends with the outage"
+    browser.go("overview")
     browser.wait("document.querySelector('.gap') !== null")
+    browser.check_console("/v1/jobs/stuck/settings")
+
+
+def fail_to_pause(browser: Browser) -> None:
+    """The click has an immediate effect. The failure names the action, and has no raw backticks."""
+    browser.go("jobs/stuck")
+    browser.click("Pause")
+    assert browser.text(".actions .message") == "Pause (job stuck) …"
+    browser.expect("✕ Pause (job stuck): no quorum", "Dismiss", within=".actions .message")
+    assert "`" not in browser.text("body") and browser.count(".message code") > 0, browser.text("body")
+    browser.look("failed-action")
+
+
+def return_home(browser: Browser, cluster: Cluster) -> None:
+    """The web UI reads from another node only until its own node responds again."""
+    master = cluster.master()
+    home = next(node for node in cluster.nodes if node is not master)
+    browser.open(f"http://{home['http']}/ui#/jobs")
+    with frozen([home]):
+        browser.expect("did not respond", within="#notice")
+    browser.wait("document.querySelector('#notice').innerText === ''")
+    browser.expect(f"from {home['label']}", within="#health")
     browser.check_console()
 
 
@@ -117,4 +154,6 @@ def kill_master(browser: Browser, master: Any) -> float:
     browser.wait("document.querySelectorAll('.term').length > 1")
     browser.expect(master["label"], within="#problems")
     browser.look("after-the-master-died")
+    changes.edit(browser, "edit/moved")
+    changes.save(browser, "edit/moved", "at another origin", "Create")
     return took

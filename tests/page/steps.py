@@ -76,7 +76,8 @@ def signal(browser: Browser, order: Workflow) -> None:
     browser.expect("Send the signal", f"tenure task signal {order.task} approval/1 VALUE")
     browser.expect("elapsed", within="#steps [data-key=rest]")
     browser.look("steps")
-    browser.submit(value='"yes"')
+    browser.run("""document.querySelector('main [name=value]').value = '"yes"'""")
+    browser.click("Send the signal")
     browser.expect('"yes"', within="#steps")
     assert "not JSON" not in browser.run("window.asked")
 
@@ -118,6 +119,8 @@ def race(browser: Browser, order: Workflow) -> None:
 def closing(browser: Browser, order: Workflow) -> None:
     browser.click("Cancel the task")
     browser.expect("undoes its step charge", "undone by t")
+    browser.expect("unfinished", within="#steps [data-key=answer]")
+    assert "pending" not in browser.text("#steps"), browser.text()
     assert browser.text(".attempts:not(.steps)").count("suspended") == 5, browser.text()
     post(order.node, f"/v1/tasks/{browser.text('#steps [data-key=charge] a')}/cancel")
     browser.wait("!document.querySelector('main').textContent.includes('closing')")

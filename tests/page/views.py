@@ -101,32 +101,23 @@ def change(browser: Browser, node: str, letters: list[str]) -> None:
     task = json.dumps({"kind": "tenure.sleep", "payload": {"ms": 600_000}}).encode()
     task = send(node, "POST", "/v1/tasks", task)["id"]
     dead = ended(node, shell(node, "exit 1"))
-    note = "keys?prefix=page/&key=page/note"
-    for view, button, result in (
-        (note, "Create", "page/note is saved"),
-        (note, "Save", "page/note is saved"),
-        (note, "Delete page/note", "page/note is deleted"),
-        (f"tasks/{task}", "Cancel the task", f"{task} is cancelled"),
-        (f"tasks/{dead}", "Replay the task", f"{dead} is replayed"),
-        ("workers", "Drain n1", "n1 gets no more tasks"),
-        ("workers", "Undrain n1", "n1 gets tasks again"),
-        ("schedules", "Run now page", "page was started"),
-        ("schedules", "Pause page", "page is paused"),
-        ("schedules", "Resume page", "page is resumed"),
-        ("kinds", "Pause tenure.noop", "tenure.noop is paused"),
-        ("kinds", "Resume tenure.noop", "tenure.noop is resumed"),
-        ("actors/demo.counter?dead", f"Retry {letters[0]}", f"{letters[0]} is in its mailbox again"),
-        ("actors/demo.counter?dead", f"Remove {letters[1]}", f"{letters[1]} is removed"),
-        ("actors/demo.counter/k49", "Remove the actor", "k49 is removed"),
+    dead_letters = "actors/demo.counter?dead"
+    for view, subject, button, result in (
+        (f"tasks/{task}", task, "Cancel the task", f"{task} is cancelled"),
+        (f"tasks/{dead}", dead, "Replay the task", f"{dead} is replayed"),
+        ("workers", "worker n1", "Drain", "n1 gets no more tasks"),
+        ("workers", "worker n1", "Undrain", "n1 gets tasks again"),
+        ("schedules", "schedule page", "Run now", "page was started"),
+        ("schedules", "schedule page", "Pause", "page is paused"),
+        ("schedules/page", "schedule page", "Resume", "page is resumed"),
+        ("kinds", "task type tenure.noop", "Pause", "tenure.noop is paused"),
+        ("kinds", "task type tenure.noop", "Resume", "tenure.noop is resumed"),
+        (dead_letters, letters[0], "Retry", f"{letters[0]} is in its mailbox again"),
+        (dead_letters, letters[1], "Remove", f"{letters[1]} is removed"),
+        ("actors/demo.counter/k49", "actor k49", "Remove the actor", "k49 is removed"),
     ):
         browser.go(view)
-        if button in ("Create", "Save"):
-            browser.run(f"document.querySelector('textarea').value = {json.dumps(button)}")
-        browser.click(button)
-        browser.expect(f"✓ {result}", within="#notice")
-        if button in ("Create", "Save"):
-            browser.wait("document.querySelector('textarea') === null")
-            assert send(node, "GET", "/v1/kv?prefix=page/note")["keys"][0]["value"] == button
+        browser.act(subject, button, f"✓ {result}")
 
 
 def use_keyboard(browser: Browser, node: str) -> None:

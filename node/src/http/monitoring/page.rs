@@ -82,11 +82,12 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const INDEX: StaticFile = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 /// The names have no directories, so a script imports any other script as `./NAME`.
-const FILES: [StaticFile; 39] = [
+const FILES: [StaticFile; 42] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("logs.css", "text/css; charset=utf-8", include_str!("page/assets/logs.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
+    ("actions.js", SCRIPT, include_str!("page/actions.js")),
     ("api.js", SCRIPT, include_str!("page/api.js")),
     ("dom.js", SCRIPT, include_str!("page/dom.js")),
     ("words.js", SCRIPT, include_str!("page/words.js")),
@@ -112,12 +113,14 @@ const FILES: [StaticFile; 39] = [
     ("outputs.js", SCRIPT, include_str!("page/batch/outputs.js")),
     ("throughput.js", SCRIPT, include_str!("page/batch/throughput.js")),
     ("listing.js", SCRIPT, include_str!("page/lists/listing.js")),
+    ("paging.js", SCRIPT, include_str!("page/lists/paging.js")),
     ("filters.js", SCRIPT, include_str!("page/lists/filters.js")),
     ("rows.js", SCRIPT, include_str!("page/lists/rows.js")),
     ("search.js", SCRIPT, include_str!("page/lists/search.js")),
     ("workers.js", SCRIPT, include_str!("page/workers.js")),
     ("keys.js", SCRIPT, include_str!("page/keys.js")),
     ("rights.js", SCRIPT, include_str!("page/rights.js")),
+    ("sessions.js", SCRIPT, include_str!("page/cluster/sessions.js")),
     ("shards.js", SCRIPT, include_str!("page/shards.js")),
     ("actors.js", SCRIPT, include_str!("page/actors.js")),
     ("plans.js", SCRIPT, include_str!("page/plans.js")),

@@ -2,7 +2,7 @@
 
 import { clock } from "./api.js";
 import { chart, clockScale, fitting, percent, roundTime, sum } from "./charts.js";
-import { chip, h, remark, s, table } from "./dom.js";
+import { chip, flow, h, remark, s, table } from "./dom.js";
 import { span } from "./words.js";
 
 /**
@@ -25,17 +25,13 @@ const INTERVAL_MIN = 1000;
 /** The node looks for the master in intervals, so it does not know how long shorter gaps were, in milliseconds. */
 const PRECISION = 400;
 
-/**
- * @param {{samples: Sample[]} | Error} history
- * @param {Terms} terms
- * @param {URLSearchParams} query
- */
+/** @param {{samples: Sample[]} | Error} history @param {Terms} terms @param {URLSearchParams} query */
 export function activity(history, { masters, watched_ms: watched }, query) {
   const wanted = Number(query.get("span"));
   const chosen = SPANS.has(wanted) ? wanted : HOUR;
   const width = Math.min(chosen, Math.max(watched, MINUTE));
   return h("section", {},
-    h("div", { class: "row" }, h("h2", {}, "Activity"),
+    flow(h("h2", {}, "Activity"),
       [...SPANS].map(([ms, text]) => chip(text, `#/overview?span=${ms}`, ms === chosen)),
       watched < chosen && h("span", { class: "dim" }, `This node started ${span(watched)} ago.`)),
     history instanceof Error ? remark(`The charts could not be loaded: ${history.message}`)
@@ -74,13 +70,7 @@ const peak = (samples) => samples.map(({ running, waiting }) => [running, waitin
  */
 function grouped(samples, step) {
   const now = clock();
-  /** @type {Map<number, Sample[]>} */
-  const groups = new Map();
-  for (const sample of samples) {
-    const place = Math.floor((now - sample.ago_ms - sample.length_ms) / step);
-    groups.set(place, [...groups.get(place) ?? [], sample]);
-  }
-  return [...groups.values()];
+  return [...Map.groupBy(samples, (sample) => Math.floor((now - sample.ago_ms - sample.length_ms) / step)).values()];
 }
 
 /**
@@ -117,5 +107,5 @@ function termTable(masters) {
     const held = term.ended_ago_ms === null ? "until now" : span(term.began_ago_ms - term.ended_ago_ms);
     return [term.epoch, term.master_label, `${span(term.began_ago_ms)} ago`, held, gap];
   });
-  return table(["Epoch", "Master", "Since", "Held", "Gap before"], rows.reverse().slice(0, 10), "No master was seen.");
+  return table(["Epoch", "Master", "Since", "Held", "Gap before"], rows.reverse(), "No master was seen.");
 }

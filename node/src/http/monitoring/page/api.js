@@ -1,11 +1,11 @@
 // Requests to the cluster. If the node does not respond, the web UI switches to another node.
 
-/** @typedef {{code?: string, detail?: string, title?: string, message?: string, hint?: string}} Problem */
+/** @typedef {{code?: string, detail?: string, hint?: string, maybe_applied?: boolean}} Problem */
 /** @typedef {Record<string, string>} Fields */
-/** @typedef {{method?: string, body?: unknown, text?: string, headers?: Fields, wait?: number}} Options */
+/** @typedef {{method?: string, body?: unknown, headers?: Fields, wait?: number}} Options */
 /** @typedef {{token: string | null, role: string, prefix: string}} Access */
 
-const ROLES = ["observer", "submitter", "operator", "admin"];
+const ROLES = ["observer", "backup", "submitter", "operator", "admin"];
 const TOKEN = "tenure-token";
 /** Time for which a node may be silent, in milliseconds. */
 const PATIENCE = 2000;
@@ -19,16 +19,15 @@ const REST = 50;
 const GRACE = 300;
 /** Maximum number of nodes that the web UI tries when its node does not respond. */
 const OTHERS_MAX = 32;
+const MAYBE = ". The change may or may not have been made.";
 
 /** An answer that is an error. */
 export class Refused extends Error {
-  /**
-   * @param {number} status
-   * @param {string} message
-   */
+  /** @param {number} status 0 if there was no response @param {string} message */
   constructor(status, message) {
     super(message);
     this.status = status;
+    this.isOutage = [0, 502, 503, 504].includes(status);
   }
 }
 
@@ -38,12 +37,13 @@ const HOME = new URL("..", import.meta.url).href.slice(0, -1);
 let node = HOME;
 /** @type {string[]} The origins of some other nodes, those with the log first. */
 let others = [];
-/** @type {string | null} The id of the cluster. The page sends nothing but a status request to another one. */
+/** @type {string | null} The id of the cluster that the web UI shows. Any other cluster refuses its changes. */
 let cluster = null;
 /** @type {Access} */
 let access = { token: null, role: "observer", prefix: "" };
 /** @type {Promise<void> | null} */
 let moving = null;
+let isAskingHome = false;
 /** The time by which the clock of the node is ahead of that of the browser, in milliseconds. */
 let skew = 0;
 /** A part of the key of each cached answer. */
@@ -58,10 +58,7 @@ export const clock = () => Date.now() + skew;
 /** Returns the text of an error. @param {unknown} error */
 export const reason = (error) => (error instanceof Error ? error.message : String(error));
 
-/**
- * Returns true if the client has this role or a higher one.
- * @param {string} role
- */
+/** Returns true if the client has this role or a higher one. @param {string} role */
 export const may = (role) => ROLES.indexOf(access.role) >= ROLES.indexOf(role);
 
 /** @param {string} token */
@@ -80,16 +77,17 @@ export const forgetToken = () => sessionStorage.removeItem(TOKEN);
  * @param {Options} options
  * @returns {Promise<Response>}
  */
-async function send(origin, path, { method = "GET", body, text, headers = {}, wait = SEARCH }) {
+async function send(origin, path, { method = "GET", body, headers = {}, wait = SEARCH }) {
   const token = sessionStorage.getItem(TOKEN);
   const all = new Headers(headers);
   if (token) all.set("authorization", `Bearer ${token}`);
   // Shows the node that no other site has made this request, whatever host name a proxy has.
   if (origin === HOME) all.set("x-same-origin", "1");
+  if (method !== "GET" && cluster) all.set("x-only-cluster", cluster);
   if (body !== undefined) all.set("content-type", "application/json");
   const patience = wait + (method === "GET" ? PATIENCE : 5 * PATIENCE);
   return fetch(origin + path, {
-    method, headers: all, body: body === undefined ? text : JSON.stringify(body),
+    method, headers: all, body: JSON.stringify(body),
     cache: "no-store", credentials: "same-origin", signal: AbortSignal.timeout(patience),
   });
 }
@@ -107,6 +105,38 @@ async function move() {
   others = [from, ...others.filter((origin) => origin !== node && origin !== from)];
 }
 
+/** Returns to the node that has served the web UI, if it responds again. */
+export async function returnHome() {
+  if (!hasMoved() || isAskingHome) return;
+  isAskingHome = true;
+  try {
+    const response = await send(HOME, "/v1/status", { wait: 0 });
+    const id = response.ok && (await response.json()).cluster_id;
+    if (isId(id) || response.status === 401) node = HOME;
+    isReplaced(id);
+  } catch {
+    // The next refresh asks again.
+  }
+  isAskingHome = false;
+}
+
+/** A node that has not joined a cluster reports zeros. @param {string | false} id */
+const isId = (id) => /[^0]/.test(id || "");
+
+/**
+ * Returns true if this is the id of another cluster. The web UI is then loaded again, because task ids and revisions
+ * have another meaning there, and only a new document is sure to have none of them in a cache or a form.
+ * @param {string} id
+ */
+export function isReplaced(id) {
+  if (isId(id)) cluster ??= id;
+  if (!isId(id) || id === cluster) return false;
+  history.replaceState("replaced", "");
+  if (hasMoved()) location.assign(address());
+  else location.reload();
+  return true;
+}
+
 /**
  * Sends a request, and returns the answer. A read is repeated at another node if this one does not answer.
  * @param {string} path
@@ -115,31 +145,26 @@ async function move() {
  */
 export async function ask(path, options = {}) {
   const isRead = (options.method ?? "GET") === "GET";
-  /** @type {Response} */
-  let response;
-  const asked = node;
-  try {
-    response = await send(asked, path, options);
-  } catch {
-    if (node === asked) {
-      moving ??= move().finally(() => { moving = null; });
-      try {
-        await moving;
-      } catch {
-        throw new Refused(0, "no node responds");
-      }
-    }
-    if (!isRead) throw new Refused(0, "the node did not respond, so the change may or may not have been made");
-    response = await send(node, path, options);
+  if (/[^!-~]/.test(sessionStorage.getItem(TOKEN) ?? "")) throw new Refused(401, "the token is not valid");
+  // Browsers resolve these parts of a path, even if they are escaped.
+  if (/^[^?]*\/\.\.?([/?]|$)/.test(path)) {
+    throw new Refused(400, "the names `.` and `..` cannot be part of a URL; use the command line");
   }
+  const asked = node;
+  const response = await send(asked, path, options).catch(async () => {
+    if (node === asked) await (moving ??= move().finally(() => { moving = null; }));
+    return isRead ? send(node, path, options) : null;
+  }).catch(() => null);
+  if (!response) throw new Refused(0, isRead ? "no node responds" : `the node did not respond${MAYBE}`);
   compareClocks(response);
   if (response.ok) return response;
+  // A response that is not JSON comes from a proxy.
   /** @type {Problem} */
-  const problem = await response.json().catch(() => ({}));
-  const message = problem.message ?? problem.detail ?? problem.title ?? `status ${response.status}`;
+  const problem = await response.json().catch(() => ({ maybe_applied: !isRead && response.status >= 500 }));
   // The hint about tokens is for the command line. The dialog has its own.
-  const hint = response.status !== 401 && problem.hint;
-  throw new Refused(response.status, hint ? `${message} (${hint})` : message);
+  const hint = response.status !== 401 && problem.hint ? ` (${problem.hint})` : "";
+  const message = problem.detail ?? `the response has the status ${response.status}`;
+  throw new Refused(response.status, message + hint + (problem.maybe_applied ? MAYBE : ""));
 }
 
 /** @param {Response} response */
@@ -157,11 +182,7 @@ function compareClocks(response) {
  */
 export const read = async (path, wait) => JSON.parse(await readText(path, wait));
 
-/**
- * Reads a document in the same way, and returns its text.
- * @param {string} path
- * @param {number} [wait]
- */
+/** Reads a document in the same way, and returns its text. @param {string} path @param {number} [wait] */
 export async function readText(path, wait) {
   const stale = `${path}${path.includes("?") ? "&" : "?"}stale`;
   /** @type {Fields} */
@@ -243,23 +264,20 @@ export function clearCaches() {
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]
- * @param {number} [wait] the time that the node may need, in milliseconds
+ * @param {{edition?: string, wait?: number}} [options] the edition that the user has seen, and the time that the node
+ *   may need, in milliseconds
  * @returns {Promise<any>}
  */
-export const change = async (method, path, body, wait) => (await ask(path, { method, body, wait })).json();
+export const change = async (method, path, body, { edition, wait } = {}) =>
+  (await ask(path, { method, body, wait, headers: edition ? { "if-match": edition } : {} })).json();
 
 /** Reads the permissions of the client. */
 export async function readAccess() {
   access = await read("/v1/access");
 }
 
-/**
- * Remembers the nodes to which the web UI can switch.
- * @param {any[]} members
- * @param {string} id the id of the cluster
- */
-export function remember(members, id) {
-  cluster = id;
+/** Remembers the nodes to which the web UI can switch. @param {any[]} members */
+export function remember(members) {
   const isLocal = (/** @type {string} */ host) => /^(localhost|127\.[\d.]+|\[::1\])$/.test(host);
   const isHere = isLocal(location.hostname);
   const usable = members.filter((member) => member.http && !member.foreign_cluster && member.state !== "left");
@@ -273,6 +291,3 @@ export function remember(members, id) {
 
 /** @param {string} text */
 export const enc = (text) => encodeURIComponent(text);
-
-/** Returns true if a name can be part of a path. Browsers resolve `.` and `..`, even if escaped. @param {string} name */
-export const fitsPath = (name) => name !== "." && name !== "..";

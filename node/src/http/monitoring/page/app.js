@@ -1,8 +1,9 @@
 // The frame of the web UI: navigation, search, refresh, messages and the token.
 
+import { dismiss, drawMessages, followOutage } from "./actions.js";
 import { actors } from "./actors.js";
 import * as api from "./api.js";
-import { address, byId, field, h, prose, remark, show } from "./dom.js";
+import { address, bad, byId, field, h, prose, remark, show, warning } from "./dom.js";
 import { events } from "./events.js";
 import { history } from "./history.js";
 import { jobs } from "./jobs.js";
@@ -24,7 +25,6 @@ import { workers } from "./workers.js";
  * @property {any} status the answer of `/v1/status`
  * @property {any[]} members the nodes
  * @property {number} now the time of the cluster in milliseconds
- * @property {typeof act} act runs an action and tells its result
  * @property {(address: string) => void} go opens another view
  * @property {(address: string) => undefined} redirect replaces this view with another, unless the user has left it
  * @property {() => Promise<void>} refresh shows the view again immediately
@@ -45,15 +45,11 @@ const EVERY = 1000;
 let turn = 0;
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let timer;
-/** Time for which the result of an action is shown, in milliseconds. */
-const TOLD_FOR = 15_000;
-/** The same time for a failure. A long replay may fail while the user is away. */
-const FAILED_FOR = 120_000;
-
-/** The result of the last action. */
-let told = { text: "", isBad: false, at: 0 };
 let isKnown = false;
-/** @type {any} The last answer of `/v1/status`. */
+/** True if the web UI was loaded again because of another cluster, until the user opens another view. */
+let wasReplaced = window.history.state === "replaced";
+window.history.replaceState(null, "");
+/** @type {any} The response of `/v1/status` in the last refresh, if there was one. */
 let lastStatus;
 /** The address of the present view, without its parameters. */
 let present = "";
@@ -73,28 +69,15 @@ function place() {
   return { name: Object.hasOwn(VIEWS, name) ? name : "overview", path: rest, query: new URLSearchParams(query) };
 }
 
-/** @param {string | (() => string)} done @param {() => Promise<unknown>} action */
-async function act(done, action) {
-  try {
-    await action();
-    told = { text: typeof done === "string" ? done : done(), isBad: false, at: Date.now() };
-  } catch (error) {
-    told = { text: api.reason(error), isBad: true, at: Date.now() };
-  }
-  api.clearCaches();
-  notify();
-  await refresh();
-}
-
 /** Shows the messages above the view. @param {string} [problem] */
 function notify(problem) {
   const moved = api.hasMoved() &&
     h("p", { class: "odd" }, `⚠ ${location.host} did not respond. The web UI is reading from ${api.where()}. `,
       h("a", { href: api.address() }, "Open it there"));
-  const result = Date.now() - told.at < (told.isBad ? FAILED_FOR : TOLD_FOR) &&
-    h("p", { class: told.isBad ? "bad" : "good" }, `${told.isBad ? "✕" : "✓"} ${told.text}`);
+  const replaced = wasReplaced && warning("Another cluster responds at this address, so the web UI was loaded again.");
   const stale = lastStatus && staleMark(lastStatus, place().name !== "overview");
-  show(byId("notice"), [stale, moved, problem && h("p", { class: "bad" }, `✕ ${problem}`), result]);
+  show(byId("notice"), [stale, moved, replaced, problem && h("p", { class: "bad" }, prose(`✕ ${problem}`))]);
+  followOutage(Boolean(lastStatus?.master_is_fresh));
 }
 
 /** @param {any} status @param {any[]} members */
@@ -102,7 +85,7 @@ function head(status, members) {
   byId("cluster").textContent = status.cluster;
   const master = status.master_is_fresh
     ? [badge("master"), ` ${status.master_label}`]
-    : [h("span", { class: "bad" }, "✕ no master")];
+    : [bad("no master")];
   const { token, role } = api.own();
   show(byId("health"), [...master, ` · ${countVoters(status, members).text} · from ${status.label}`,
     token && ` · ${token} (${role})`]);
@@ -128,7 +111,8 @@ async function refresh() {
   const mine = ++turn;
   clearTimeout(timer);
   const { name, path, query } = place();
-  let pause = EVERY;
+  let [pause, hasStatus] = [EVERY, false];
+  void api.returnHome();
   byId("sign-out").hidden = !api.hasToken();
   try {
     if (!isKnown) {
@@ -136,25 +120,31 @@ async function refresh() {
       isKnown = true;
     }
     const [status, { members }] = await Promise.all([api.read("/v1/status", 0), api.read("/v1/members", 0)]);
-    api.remember(members, status.cluster_id);
+    if (api.isReplaced(status.cluster_id)) return;
+    api.remember(members);
     // The page reads at most 1,000 nodes per second.
     pause = Math.max(EVERY, members.length);
     const now = status.tasks?.time_ms ?? 0;
     if (mine !== turn) return;
-    lastStatus = status;
+    [lastStatus, hasStatus] = [status, true];
     head(status, members);
     notify();
     /** @type {Context["redirect"]} */
     const redirect = (to) => { if (mine === turn) location.replace(to); };
-    const parts = await VIEWS[name][1]({ path, query, status, members, now, act, go, redirect, refresh });
+    const parts = await VIEWS[name][1]({ path, query, status, members, now, go, redirect, refresh });
     if (mine !== turn) return;
     show(byId("main"), parts);
     byId("main").classList.remove("stale");
   } catch (error) {
     if (mine !== turn) return;
+    if (!hasStatus) {
+      lastStatus = undefined;
+      show(byId("health"), bad("state unknown"));
+    }
     if (error instanceof api.Refused && error.status === 401) return login(error.message);
     fail(api.reason(error));
   }
+  drawMessages();
   byId("main").ariaBusy = null;
   if (!document.hidden) timer = setTimeout(refresh, pause);
 }
@@ -172,7 +162,7 @@ function fail(why) {
 /** @param {string} why */
 function login(why) {
   isKnown = false;
-  byId("login-why").textContent = why;
+  show(byId("login-why"), prose(why));
   const dialog = /** @type {HTMLDialogElement} */ (byId("login"));
   if (!dialog.open) dialog.showModal();
 }
@@ -209,8 +199,11 @@ addEventListener("hashchange", () => {
     byId("main").focus({ preventScroll: true });
   }
   byId("main").ariaBusy = "true";
+  wasReplaced = false;
+  dismiss();
   void refresh();
 });
+addEventListener("acted", () => void refresh());
 document.addEventListener("visibilitychange", () => { if (!document.hidden) void refresh(); });
 navigate();
 void refresh();

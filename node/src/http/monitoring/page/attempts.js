@@ -2,11 +2,10 @@
 
 import { clock } from "./api.js";
 import { percent, roundTime, scale } from "./charts.js";
-import { h, remark, s } from "./dom.js";
+import { h, remark, s, small } from "./dom.js";
 import { plain } from "./escapes.js";
 import { badge, span } from "./words.js";
 
-/** @typedef {import("./task.js").Task} Task */
 /**
  * @typedef {object} Attempt
  * @property {number} number counted from 1
@@ -27,11 +26,7 @@ export const LOOKS = {
 /** The events that end an attempt. */
 const ENDS = ["done", "failed", "released", "cancelled"];
 
-/**
- * Returns the attempts that the history still has, oldest first.
- * @param {Task} task
- * @returns {Attempt[]}
- */
+/** Returns the attempts that the history still has, oldest first. @param {Task} task @returns {Attempt[]} */
 export const attemptsOf = (task) => task.history.filter(({ event }) => event === "assigned").map((begin) => {
   const end = task.history.find(({ event, attempt }) => ENDS.includes(event) && attempt === begin.attempt);
   const state = begin.is_suspended ? "suspended" : end?.event ?? (task.is_final ? task.state : "running");
@@ -87,7 +82,7 @@ export function timeline(task, now) {
           class: LOOKS[state]?.[0], x: percent(Math.min((from - start) / width, 1 - part)), width: percent(part),
           y: 1, height: 16, rx: 3,
         })),
-      notes(task, attempt, attempts).map((note) => h("small", {}, note)));
+      notes(task, attempt, attempts).map((note) => small(note)));
   });
   const step = roundTime(width / 4);
   const marks = Array.from({ length: Math.floor(width / step) + 1 }, (_, place) =>
@@ -99,7 +94,7 @@ export function timeline(task, now) {
 }
 
 /** Minimum width of a bar, as a part of the time line. */
-const BAR_MIN = 0.006;
+export const BAR_MIN = 0.006;
 
 /**
  * Returns the sentences about an attempt. An error that the view shows elsewhere is not repeated.

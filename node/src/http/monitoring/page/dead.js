@@ -2,9 +2,10 @@
 //
 // The cluster replays each task once. So a replay that was interrupted can simply be started again.
 
+import { actions } from "./actions.js";
 import { Cached, Refused, change, enc, may, own, read, reason } from "./api.js";
 import { sum } from "./charts.js";
-import { address, button, h, pages, progress, remark, table, taskLink } from "./dom.js";
+import { address, button, h, pages, progress, remark, small, table, taskLink } from "./dom.js";
 import { plain } from "./escapes.js";
 import { inputOf } from "./payload.js";
 import { badge, counted, number, shortened, span } from "./words.js";
@@ -36,16 +37,10 @@ const BATCH = 100;
 
 /** @type {Cached<Groups>} */
 const cached = new Cached(3000, 60_000);
-/** @type {Cached<{tasks: import("./task.js").Task[]}>} The shown tasks of the open group. They do not change. */
+/** @type {Cached<{tasks: Task[]}>} The shown tasks of the open group. They do not change. */
 const records = new Cached(60_000, 60_000);
-/** @type {Replay | null} The replay in progress. It continues while the user looks at other views. */
-let running = null;
 
-/**
- * Returns the groups.
- * @param {Context} context
- * @param {string} kind empty for all kinds
- */
+/** Returns the groups. @param {Context} context @param {string} kind empty for all kinds */
 export async function deadGroups(context, kind) {
   const { query } = context;
   const after = query.get("after");
@@ -55,12 +50,11 @@ export async function deadGroups(context, kind) {
   const from = Number(query.get("from")) || 0;
   const items = await Promise.all(groups.slice(from, from + GROUPS_MAX).map((group) => item(context, group)));
   return [
-    running && status(running),
     h("section", {},
       h("h2", {}, groups.length || next ? `${total} in ${counted(groups.length, "group")}` : "No dead tasks"),
       remark("Tasks that failed permanently or were lost stay here until they are replayed or expire."),
       h("ul", { class: "items" }, items),
-      pages("#/tasks", query, "from", from + GROUPS_MAX < groups.length ? String(from + GROUPS_MAX) : null),
+      pages(query, "from", from + GROUPS_MAX < groups.length ? String(from + GROUPS_MAX) : null),
       next && h("p", { class: "odd" }, `⚠ These are the dead tasks up to ${next}. `,
         h("a", { href: address("tasks", { state: "dead", kind, after: next }) }, "Show later tasks"))),
   ];
@@ -99,16 +93,15 @@ async function item(context, group) {
   const isOpen = query.get("group") === keyOf(group);
   const toggle = address("tasks", { ...Object.fromEntries(query), before: "", group: isOpen ? "" : keyOf(group) });
   const newest = tasks[tasks.length - 1];
-  const label = `Replay ${tasks.length > 1 ? `all ${number(tasks.length)}` : newest}`;
   return h("li", { "data-key": keyOf(group) },
     h("strong", {}, counted(tasks.length, "task")),
     h("div", {},
       errorOf(group, tasks.length),
-      h("small", {}, badge(state), ` · ${kind} · `, now > 0 && `last ${span(now - group.ended_ms)} ago · `,
+      small(badge(state), ` · ${kind} · `, now > 0 && `last ${span(now - group.ended_ms)} ago · `,
         "newest ", taskLink(newest), " · ",
         h("a", { class: "whole", href: toggle }, `${isOpen ? "Hide" : "Show"} inputs`)),
       isOpen && await inputs(group, query)),
-    mayReplay(kind) && !running && button(label, () => start(context, group)));
+    mayReplay(kind) && actions(`task type ${kind}`, [replayOf(group)], keyOf(group)));
 }
 
 /**
@@ -120,7 +113,7 @@ export function errorOf({ state, pattern, example }, count) {
   const error = (count > 1 && pattern) || example;
   return [
     h("p", { class: "error" }, error || (state === "lost" ? "The worker was lost." : "No error was reported.")),
-    count > 1 && pattern.includes("…") && h("small", {}, `such as ${example}`),
+    count > 1 && pattern.includes("…") && small(`such as ${example}`),
   ];
 }
 
@@ -136,14 +129,8 @@ async function inputs({ kind, tasks }, query) {
     return [taskLink(id), text ? h("code", {}, shortened(text, TEXT_MAX)) : note, shortened(error, TEXT_MAX)];
   }));
   const next = rest.length > TASKS_MAX ? shown[TASKS_MAX - 1] : null;
-  return [table(["Task", "Input", "Error"], rows), pages("#/tasks", query, "before", next)];
+  return [table(["Task", "Input", "Error"], rows), pages(query, "before", next)];
 }
-
-/** @param {Replay} replay */
-const status = (replay) => h("section", { class: "row spread" },
-  progress((replay.replayed + replay.expired + replay.leftOut) / replay.total,
-    `${outcome(replay)}. Keep this tab open.`),
-  button("Stop", () => { replay.isStopped = true; }));
 
 /** @param {Replay} replay */
 const outcome = ({ total, replayed, expired, leftOut }) => `${number(replayed)} of ${counted(total, "task")} replayed` +
@@ -151,17 +138,15 @@ const outcome = ({ total, replayed, expired, leftOut }) => `${number(replayed)} 
   (leftOut ? `; ${number(leftOut)} skipped: replay their parents or dependencies, or try later if they are closing` : "");
 
 /**
- * Asks the user, and replays the tasks that the group had when it was shown.
- * @param {Context} context
+ * Returns the action that replays the tasks that the group had when it was shown. It continues in other views.
  * @param {Group} group
+ * @returns {import("./actions.js").Action}
  */
-async function start({ act, refresh }, { kind, state, needs_others: needsOthers, tasks }) {
+function replayOf({ kind, state, needs_others: needsOthers, tasks }) {
   const warning = state === "lost" ? LOST_WARNING : needsOthers ? ORDER_WARNING : "";
-  if (running || !confirm(`Replay ${counted(tasks.length, "task")} of type ${kind}? ${warning}`)) return;
   const replay = { total: tasks.length, replayed: 0, expired: 0, leftOut: 0, isStopped: false };
-  running = replay;
-  void refresh();
-  await act(() => outcome(replay), async () => {
+  const run = async () => {
+    Object.assign(replay, { replayed: 0, expired: 0, leftOut: 0, isStopped: false });
     try {
       // The oldest come first, because a task may wait for an older one.
       for (let first = 0; first < tasks.length && !replay.isStopped; first += BATCH) {
@@ -169,11 +154,18 @@ async function start({ act, refresh }, { kind, state, needs_others: needsOthers,
       }
     } catch (error) {
       const message = `${outcome(replay)}, then: ${reason(error)}. It is safe to replay the group again.`;
-      throw new Error(message, { cause: error });
-    } finally {
-      running = null;
+      throw new Refused(error instanceof Refused ? error.status : 500, message);
     }
-  });
+  };
+  return {
+    text: `Replay ${tasks.length > 1 ? `all ${number(tasks.length)}` : tasks[0]}`,
+    ask: `Replay ${counted(tasks.length, "task")} of type ${kind}? ${warning}`, run, done: () => outcome(replay),
+    progress: () => [
+      progress((replay.replayed + replay.expired + replay.leftOut) / replay.total,
+        `${outcome(replay)}. Keep this tab open.`),
+      button("Stop", () => { replay.isStopped = true; }),
+    ],
+  };
 }
 
 /** @param {string[]} tasks @param {Replay} replay */

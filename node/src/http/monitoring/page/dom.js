@@ -48,11 +48,7 @@ export const h = (tag, attributes = {}, ...parts) => fill(document.createElement
  */
 export const s = (tag, attributes = {}, ...parts) => fill(document.createElementNS(SVG, tag), attributes, parts);
 
-/**
- * Returns the element of the page with this id.
- * @param {string} id
- * @returns {HTMLElement}
- */
+/** Returns the element of the page with this id. @param {string} id @returns {HTMLElement} */
 export function byId(id) {
   const found = document.getElementById(id);
   if (!found) throw new Error(`the page has no element ${id}`);
@@ -71,10 +67,7 @@ export function show(parent, parts) {
   patch(parent, wanted);
 }
 
-/**
- * @param {Element} old
- * @param {Element} wanted
- */
+/** @param {Element} old @param {Element} wanted */
 function patch(old, wanted) {
   const nodes = [...wanted.childNodes];
   nodes.forEach((node, place) => {
@@ -113,10 +106,7 @@ function patchField(old, wanted) {
   if (old instanceof HTMLOptionElement && old.defaultSelected !== isSelected) old.selected = isSelected;
 }
 
-/**
- * @param {Element} one
- * @param {Element} other
- */
+/** @param {Element} one @param {Element} other */
 const isSame = (one, other) =>
   one.tagName === other.tagName && one.getAttribute("data-key") === other.getAttribute("data-key");
 
@@ -148,18 +138,23 @@ export function table(names, rows, empty = "Nothing here.") {
 export const button = (text, action, label) =>
   h("button", { type: "button", onclick: () => void action(), "aria-label": label }, text);
 
-/**
- * Returns a section with a heading.
- * @param {string} title
- * @param {...Parts} parts
- */
+/** Returns a section with a heading. @param {string} title @param {...Parts} parts */
 export const section = (title, ...parts) => h("section", {}, h("h2", {}, title), ...parts);
 
-/**
- * Returns a paragraph of minor importance.
- * @param {string} text
- */
+/** Returns a paragraph of minor importance. @param {string} text */
 export const remark = (text) => h("p", { class: "dim" }, prose(text));
+
+/** Returns parts side by side. @param {...Parts} parts */
+export const flow = (...parts) => h("div", { class: "row" }, ...parts);
+
+/** Returns parts side by side, from edge to edge. @param {...Parts} parts */
+export const spread = (...parts) => h("div", { class: "row spread" }, ...parts);
+
+/** Returns a minor line below a value. @param {...Parts} parts */
+export const small = (...parts) => h("small", {}, ...parts);
+
+/** @param {string} text */
+export const bad = (text) => h("span", { class: "bad" }, `✕ ${text}`);
 
 /** Returns a text in which the parts between backticks are code. @param {string} text */
 export const prose = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h("code", {}, part) : part));
@@ -215,23 +210,23 @@ export const address = (view, all) => [`#/${view}`, parameters(all)].filter(Bool
 
 /**
  * Returns the links to the first and the next page of a list, if it has other pages.
- * @param {string} view the address of the view, without its parameters
- * @param {URLSearchParams} query its parameters
+ * @param {URLSearchParams} query the parameters of the present view
  * @param {string} name the parameter that has the position in the list
  * @param {string | null} next the position of the next page
  */
-export function pages(view, query, name, next) {
+export function pages(query, name, next) {
+  const view = location.hash.split("?")[0] || "#/overview";
+  const onclick = (/** @type {{target: Element}} */ { target }) => target.closest("section")?.scrollIntoView();
   const link = (/** @type {string} */ text, /** @type {string} */ position) =>
-    h("a", { href: `${view}?${new URLSearchParams({ ...Object.fromEntries(query), [name]: position })}` }, text);
+    h("a", { href: `${view}?${new URLSearchParams({ ...Object.fromEntries(query), [name]: position })}`, onclick }, text);
   const links = [query.get(name) && link("First page", ""), next && link("Next page", next)];
   return links.some(Boolean) && h("p", { class: "row" }, links);
 }
 
-/**
- * Returns the value of a field in a form.
- * @param {Event} event
- * @param {string} name
- */
+/** Returns a link to details that appear at the top of the present view. @param {string} text @param {string} href */
+export const detailLink = (text, href) => h("a", { href, onclick: () => scrollTo(0, 0) }, text);
+
+/** Returns the value of a field in a form. @param {Event} event @param {string} name */
 export function field(event, name) {
   event.preventDefault();
   return String(new FormData(/** @type {HTMLFormElement} */ (event.currentTarget)).get(name) ?? "");

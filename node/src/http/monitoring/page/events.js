@@ -1,7 +1,7 @@
 // The events of the cluster, newest first. The page reads all that the node keeps, and filters them itself.
 
 import { read } from "./api.js";
-import { address, field, h, pages, remark, table, taskLink } from "./dom.js";
+import { address, field, h, pages, remark, table, taskLink, warning } from "./dom.js";
 import { counted, date, number, relative } from "./words.js";
 
 /**
@@ -39,11 +39,11 @@ export async function events({ query, go }) {
   return [
     h("h1", {}, "Events"),
     form({ kind, node, text }, go),
-    gap && h("p", { class: "odd" }, `⚠ Events up to ${gap} may be missing.`),
+    gap && warning(`Events up to ${gap} may be missing.`),
     h("section", { class: "events" },
       table(["Event", "Type", "Node", "When", "Date"], shown.map(row), "No matching events."),
       remark(`${number(found.length)} of ${counted(known.length, "event")}${isComplete ? "" : " so far"}.`),
-      pages("#/events", query, "before", next)),
+      pages(query, "before", next)),
   ];
 }
 

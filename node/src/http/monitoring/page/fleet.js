@@ -1,6 +1,6 @@
 // Long lists of nodes or external workers: counts first, then those that need attention, with filters and pages.
 
-import { address, byId, chip, field, h, pages, remark } from "./dom.js";
+import { address, byId, chip, field, flow, h, pages, remark } from "./dom.js";
 import { number } from "./words.js";
 
 /** @typedef {{item: any, name: string, states: string[], isVoter: boolean}} Row */
@@ -54,7 +54,7 @@ export function select(all, { query, go }, view, list) {
   const end = Math.min(start + SMALL_MAX, found.length);
   const search = (/** @type {Event} */ event) => go(link("text", field(event, "text").trim()));
   const above = h("div", { id: list, class: "row spread" },
-    h("div", { class: "row" }, chips),
+    flow(chips),
     h("form", { class: "row", role: "search", onsubmit: search },
       h("input", { name: "text", value: text, placeholder: "name, or label such as zone=a", "aria-label": "Name or label" }),
       h("button", {}, "Search")));
@@ -64,7 +64,7 @@ export function select(all, { query, go }, view, list) {
   const below = h("div", { onclick: rewind },
     end > 0 && remark(`${number(start + 1)} to ${number(end)} of ${number(found.length)}. ` +
       `Any that need attention come first.`),
-    pages(`#/${view}`, query, `${list}-from`, end < found.length ? String(end) : null));
+    pages(query, `${list}-from`, end < found.length ? String(end) : null));
   return { rows: found.slice(start, end), above, below };
 }
 

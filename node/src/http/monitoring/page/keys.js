@@ -1,11 +1,17 @@
 // The tree of keys, and one key to edit.
 
-import { Cached, ask, clearCaches, enc, may, own, read } from "./api.js";
-import { address, button, field, h, pages, remark, section, table } from "./dom.js";
+import { actions, dismiss } from "./actions.js";
+import { Cached, change, clearCaches, enc, may, own, read } from "./api.js";
+import {
+  address, button, detailLink, facts, field, flow, h, pages, remark, section, show, spread, table, warning,
+} from "./dom.js";
+import { describer } from "./sessions.js";
 import { counted, shortened, span } from "./words.js";
 
 /**
- * @typedef {{key: string, revision: number, session?: string, expires_ms?: number}} Key
+ * @typedef {{
+ *   key: string, revision: number, session?: string, expires_ms?: number, value?: string, value_encoding?: string,
+ * }} Key
  * @typedef {{name: string, keys: number, is_lower_bound: boolean, key?: Key}} Entry a folder or a key
  * @typedef {{entries: Entry[], next: string | null}} Page
  * @typedef {{folders: Page, keys: Page, at: number}} Level
@@ -24,40 +30,36 @@ const SHOWN = 200;
 const cached = new Cached(5000, 600_000);
 
 /** @type {import("./app.js").View} */
-export async function keys(context) {
-  const { query, now, go, refresh } = context;
+export async function keys({ query, now, go, refresh }) {
   const prefix = query.get("prefix") ?? own().prefix;
   const [chosen, after, foldersAfter] = ["key", "after", "folders"].map((name) => query.get(name) ?? "");
-  const [level, { sessions }] = await Promise.all([
-    cached.read(JSON.stringify([prefix, after, foldersAfter]), () => readLevel(prefix, after, foldersAfter)),
-    read("/v1/sessions?limit=1000"),
-  ]);
-  /** @type {Map<string, string>} */
-  const labels = new Map(sessions.map((/** @type {any} */ session) => [session.session, session.label]));
+  const level =
+    await cached.read(JSON.stringify([prefix, after, foldersAfter]), () => readLevel(prefix, after, foldersAfter));
+  const listed = level.keys.entries.flatMap(({ key }) => key ?? []);
+  const who = await describer(listed);
   const link = (/** @type {string} */ key) => address("keys", { prefix, after, folders: foldersAfter, key });
   const short = (/** @type {string} */ name) => name.slice(prefix.lastIndexOf("/") + 1) || name;
   const folders = level.folders.entries.filter(({ key }) => !key).map((folder) => h("li", {},
     h("a", { href: address("keys", { prefix: folder.name }) }, `▸ ${short(folder.name)}`), " ",
     h("span", { class: "dim whole" }, folder.is_lower_bound && "at least ", counted(folder.keys, "key"))));
-  const rows = level.keys.entries.flatMap(({ key }) => key ?? []).map((key) => [
-    h("a", { href: link(key.key), "aria-current": key.key === chosen && "true" }, short(key.key)),
-    key.revision, owner(key, labels), left(key, now),
+  const rows = listed.map((key) => [
+    detailLink(short(key.key), link(key.key)), key.revision, who(key), left(key, now),
   ]);
-  const folderPages = pages("#/keys", query, "folders", level.folders.next);
-  const keyPages = pages("#/keys", query, "after", level.keys.next);
+  const folderPages = pages(query, "folders", level.folders.next);
+  const keyPages = pages(query, "after", level.keys.next);
   return [
     h("h1", {}, "Keys"),
-    h("div", { class: "row spread" }, trail(prefix),
+    spread(trail(prefix),
       h("form", { class: "row", onsubmit: (/** @type {Event} */ event) => go(link(field(event, "key"))) },
         h("input", { name: "key", required: true, placeholder: `${prefix}name`, "aria-label": "Key" }),
         h("button", {}, "Open or create"))),
-    chosen && await editor(context, chosen, labels),
+    chosen && await editor(chosen, now),
     (folders.length > 0 || folderPages) && section("Folders", h("ul", { class: "folders" }, folders), folderPages),
     (rows.length > 0 || !folders.length || keyPages) && h("section", {},
       table(["Key", "Revision", "Owner", "Time left"], rows,
         `No keys ${keyPages ? "beside the folders so far" : "here"}.`),
       keyPages),
-    h("div", { class: "row" }, button("Refresh", () => { clearCaches(); void refresh(); }),
+    flow(button("Refresh", () => { clearCaches(); void refresh(); }),
       remark(`Read ${Math.round((performance.now() - level.at) / 1000)} s ago.`)),
   ];
 }
@@ -103,71 +105,90 @@ async function filled(after, readPage, isWanted = () => true) {
   return page;
 }
 
-/** @param {Key} key @param {Map<string, string>} labels */
-const owner = (key, labels) => (key.session ? `${labels.get(key.session) ?? ""} ${key.session}` : "–");
-
 /** @param {Key} key @param {number} now */
 const left = (key, now) => (key.expires_ms === undefined ? "–" : span(key.expires_ms - now));
 
 /**
- * Returns a form for one key. A change is refused if the key has changed since the form was opened.
- * @param {import("./app.js").Context} context
+ * Returns the section about one key. A refresh leaves its form alone, and only says if the key has changed since.
  * @param {string} name
- * @param {Map<string, string>} labels
+ * @param {number} now
  */
-async function editor({ now, act, go }, name, labels) {
-  const path = `/v1/kv/${enc(name)}`;
-  // Browsers report the answer 404 as an error of the page, so this reads a list, which may be empty.
-  const { keys: [first] } = await read(`/v1/kv?limit=1&prefix=${enc(name)}`);
-  const key = first?.key === name ? first : null;
-  const isText = key?.value_encoding !== "base64";
-  /** @param {Event} event */
-  const save = (event) => {
-    const text = field(event, "value");
-    // The key keeps its owner and the rest of its time.
-    const kept = new URLSearchParams();
-    if (key?.session) kept.set("session", key.session);
-    if (key?.expires_ms !== undefined) kept.set("ttl", `${Math.max(1, key.expires_ms - now)}ms`);
-    /** @type {Record<string, string>} */
-    const headers = key ? { "if-match": String(key.revision) } : { "if-none-match": "*" };
-    void act(`${name} is saved`, async () => {
-      await ask(`${path}?${kept}`, { method: "PUT", text, headers });
-      go(`#/keys?${new URLSearchParams({ prefix: name.slice(0, name.lastIndexOf("/") + 1) })}`);
-    });
+async function editor(name, now) {
+  // Browsers report the status 404 as an error of the page, so this reads a list, which may be empty.
+  const { keys: [first], revision: at } = await read(`/v1/kv?limit=1&prefix=${enc(name)}`);
+  /** @type {Key | undefined} */
+  const key = first?.key === name ? first : undefined;
+  const [who, changes] = await Promise.all([describer(key ? [key] : []), key && history(name)]);
+  const form = h("form", { id: "editor", "data-own": true, "data-key": name });
+  fill(form, name, key, at);
+  const open = document.getElementById("editor");
+  const shown = open?.dataset.key === name ? open.dataset : form.dataset;
+  // This node may not have applied the user's own change yet.
+  const hasChanged = at >= Number(shown.at) && shown.revision !== form.dataset.revision;
+  const replace = () => {
+    const present = /** @type {HTMLFormElement} */ (document.getElementById("editor"));
+    fill(present, name, key, at);
+    present.reset();
+    dismiss(`key ${name}`);
+    dispatchEvent(new Event("acted"));
   };
-  const remove = () => confirm(`Delete ${name}?`) && act(`${name} is deleted`, () =>
-    ask(path, { method: "DELETE", headers: { "if-match": String(key.revision) } }));
-  const canEdit = may("submitter") && isText;
-  // The next refresh opens the form again.
-  const reopen = () => document.querySelector("form[data-own]")?.replaceWith(h("p"));
-  // A refresh leaves the form alone, so a change is based on the revision that the user has seen.
-  const form = h("form", { id: "editor", onsubmit: save, "data-own": true, "data-key": name },
-    h("textarea", { name: "value", "aria-label": `Value of ${name}`, readonly: !canEdit, spellcheck: "false" },
-      key?.value ?? ""));
   return section(name,
-    h("p", { class: "dim" }, key
-      ? [`revision ${key.revision} · owner ${owner(key, labels)} · time left ${left(key, now)}`,
-        !isText && " · base64, read only"]
-      : "There is no such key yet."),
-    form, h("div", { class: "row" }, canEdit && h("button", { form: "editor" }, key ? "Save" : "Create"),
-      button("Read again", reopen),
-      key && may("submitter") && button("Delete", remove, `Delete ${name}`)),
-    key && await history(path));
+    h("div", {}, hasChanged && flow(
+      warning(key ? `The key has changed, and is at revision ${key.revision}.` : "The key was deleted or has expired."),
+      button("Load the present state", replace))),
+    form, key &&
+    facts([["Owner", key.session && who(key)], ["Time left", key.expires_ms && left(key, now)]]), changes);
 }
 
 /**
- * Returns the recent changes of a key.
- * @param {string} path
+ * Shows one state of a key in a form. Each change that the form offers is conditional on this state.
+ * @param {HTMLElement} form
+ * @param {string} name
+ * @param {Key | undefined} key
+ * @param {number} at the revision of the cluster at which the key had this state
  */
-async function history(path) {
-  const { changes, is_cut: isCut } = await read(`${path}?history`);
-  const rows = changes.map((/** @type {any} */ change) => [
-    String(change.revision),
-    change.deleted ?? (change.created === change.revision ? "created" : "written"),
-    shortened(change.value ?? "–", SHOWN),
+function fill(form, name, key, at) {
+  // A text area turns each line end into a line feed. The original ones can be restored only if they are all alike.
+  const [end = "\n", ...otherEnds] = new Set(key?.value?.match(/\r\n|\r|\n/g));
+  const obstacle = key?.value_encoding === "base64" ? "base64" : otherEnds.length > 0 && "mixed line ends";
+  const canEdit = may("submitter") && !obstacle;
+  // A transaction names the key in its body, which no browser or proxy rewrites.
+  const write = async (/** @type {object} */ step) => {
+    const when = [{ key: name, ...key ? { revision: key.revision } : { absent: true } }];
+    const { held, revision } = await change("POST", "/v1/txn", { when, then: [step] });
+    if (!held) throw new Error("the key has changed since this form was filled, so nothing was written");
+    return revision;
+  };
+  const save = async () => {
+    const value = (form.querySelector("textarea")?.value ?? "").replaceAll("\n", end);
+    const revision = await write({ [key ? "update" : "put"]: name, value });
+    fill(form, name, { ...key, key: name, value, revision }, revision);
+  };
+  const remove = async () => {
+    fill(form, name, undefined, await write({ delete: name }));
+    /** @type {HTMLFormElement} */ (form).reset();
+  };
+  Object.assign(form.dataset, { revision: key?.revision ?? 0, at });
+  show(form, [
+    remark(key ? `Revision ${key.revision}${obstacle ? ` · ${obstacle}, read only` : ""}` : "There is no such key."),
+    h("textarea", { name: "value", "aria-label": `Value of ${name}`, readonly: !canEdit, spellcheck: "false" }, key?.value),
+    actions(`key ${name}`, [
+      canEdit && { text: key ? "Save" : "Create", done: `${name} is saved`, run: save },
+      key && may("submitter") && { text: "Delete", ask: `Delete ${name}?`, done: `${name} is deleted`, run: remove },
+    ]),
+  ]);
+}
+
+/** Returns the recent changes of a key. @param {string} name */
+async function history(name) {
+  const found = await read(`/v1/kv/${enc(name)}?history`).catch((error) => error);
+  if (found instanceof Error) return remark(`The history could not be read: ${found.message}`);
+  const rows = found.changes.map((/** @type {any} */ one) => [
+    String(one.revision), one.deleted ?? (one.created === one.revision ? "created" : "written"),
+    shortened(one.value ?? "–", SHOWN),
   ]);
   return [
     h("h3", {}, "History"), table(["Revision", "Change", "Value"], rows, ""),
-    isCut && h("p", { class: "dim" }, "Earlier changes are not shown."),
+    found.is_cut && remark("Earlier changes are not shown."),
   ];
 }

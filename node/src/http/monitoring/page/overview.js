@@ -5,7 +5,7 @@
 
 import { activity, rate } from "./activity.js";
 import { Cached, enc, read } from "./api.js";
-import { address, h, prose, remark, section, table, warning } from "./dom.js";
+import { address, bad, h, prose, remark, section, small, table, warning } from "./dom.js";
 import { failedJobs, failedTasks } from "./failures.js";
 import { nodeRows, select } from "./fleet.js";
 import { countVoters, nextSteps } from "./outage.js";
@@ -13,8 +13,9 @@ import { disk, storage } from "./storage.js";
 import { badge, counted, number, span } from "./words.js";
 
 /**
- * @typedef {{code: string, severity: string, subject: string, message: string, hint: string, task?: string}} Problem
- * @typedef {{problems: Problem[], omitted: number, unchecked: string[]}} Problems
+ * @typedef {{code: string, severity: string, subject: string, message: string, hint: string, task?: string,
+ *   prefix?: string}} Problem
+ * @typedef {{problems: Problem[], omitted: number, unchecked: string[], margin: number | null}} Problems
  * @typedef {import("./activity.js").Sample} Sample
  */
 
@@ -45,7 +46,7 @@ export async function overview(context) {
     h("h1", {}, "Overview"),
     h("div", {}, steps, steps && nodes(context)),
     problems(found),
-    cards(context, terms, history?.samples, failed),
+    cards(context, terms, history?.samples, failed, found instanceof Error ? null : found.margin),
     // The place stays when a job fails, so the form below keeps what a user has typed.
     h("div", {}, jobs),
     activity(history, terms, query),
@@ -85,14 +86,15 @@ function item(problem) {
   const isCritical = problem.severity === "critical";
   return h("li", {},
     h("span", { class: isCritical ? "bad" : "odd" }, `${isCritical ? "✕" : "⚠"} ${problem.severity}`),
-    h("div", {}, h("strong", {}, prose(problem.message)), h("small", {}, prose(problem.hint))),
+    h("div", {}, h("strong", {}, prose(problem.message)), small(prose(problem.hint)),
+      problem.prefix && small("Belongs to ", h("code", {}, problem.prefix))),
     href && h("a", { href }, `${text} →`));
 }
 
 /** Returns the name and the address of the view that tells more. @param {Problem} problem */
 function target({ code, subject, task }) {
   switch (code) {
-    case "no-master": case "master-changes": case "nodes-down": return ["Events", "#/events"];
+    case "no-master": case "master-changes": case "nodes-down": case "margin": return ["Events", "#/events"];
     case "voter-down": case "disk": case "certificate": case "slow-disk": case "slow-node": case "cut-off":
     case "failing-link": return ["Its events", address("events", { node: subject })];
     case "quota": return ["Keys", "#/keys"];
@@ -114,8 +116,9 @@ function target({ code, subject, task }) {
  * @param {import("./activity.js").Terms} terms
  * @param {Sample[] | undefined} samples
  * @param {[HTMLElement, string]} failed
+ * @param {number | null} margin
  */
-function cards({ status, members }, { masters, watched_ms: watched }, samples, failed) {
+function cards({ status, members }, { masters, watched_ms: watched }, samples, failed, margin) {
   const alive = members.filter((member) => member.state === "alive");
   const voters = countVoters(status, members);
   const last = masters.at(-1);
@@ -123,13 +126,13 @@ function cards({ status, members }, { masters, watched_ms: watched }, samples, f
     `for ${watched - last.began_ago_ms < 1000 ? "at least " : ""}${span(last.began_ago_ms)}`;
   const recent = samples?.filter((sample) => sample.ago_ms < RECENT);
   const card = (/** @type {string} */ name, /** @type {import("./dom.js").Parts} */ value, note = "") =>
-    h("div", {}, h("dt", {}, name), h("dd", {}, value, h("small", {}, note)));
+    h("div", {}, h("dt", {}, name), h("dd", {}, value, small(note)));
   const count = (/** @type {string} */ state, /** @type {number | undefined} */ tasks) =>
     h("a", { href: address("tasks", { state }) }, tasks === undefined ? "–" : number(tasks));
-  const bad = (/** @type {string} */ text) => h("span", { class: "bad" }, `✕ ${text}`);
   return h("dl", { class: "cards" },
     card("Master", status.master_is_fresh ? `★ ${status.master_label}` : bad("none"), since || status.waits_for?.why),
-    card("Quorum", !voters.all ? "unknown" : 2 * voters.alive > voters.all ? "✓ yes" : bad("no"), voters.text),
+    card("Quorum", !voters.all ? "unknown" : 2 * voters.alive > voters.all ? "✓ yes" : bad("no"),
+      typeof margin === "number" ? `${voters.text}; survives ${counted(margin, "failure")}` : voters.text),
     card("Nodes", `${number(alive.length)} of ${number(members.length)}`, "alive"),
     card("Done", recent?.length ? `${rate(recent, "done").toFixed(1)}/s` : "–", "in the last minute"),
     card("Waiting", count("waiting", status.tasks?.pending), "tasks now"),

@@ -1,48 +1,55 @@
 // Schedules, kinds of task, and limits.
 
-import { change, enc, fitsPath, may, optional, read } from "./api.js";
-import { address, back, button, facts, h, namedLink, remark, section, table, taskLink } from "./dom.js";
+import { actions } from "./actions.js";
+import { change, enc, may, optional, read } from "./api.js";
+import { address, back, bad, facts, h, namedLink, remark, section, small, spread, table, taskLink } from "./dom.js";
 import { lastRuns } from "./history.js";
+import { readPage } from "./paging.js";
 import { askedAmounts } from "./task.js";
 import { throughput } from "./throughput.js";
 import { badge, command, hookOf, moment, number, span } from "./words.js";
 
 /** @type {import("./app.js").View} */
-export async function schedules({ path: [chosen], query, act }) {
+export async function schedules({ path: [chosen], query }) {
   if (chosen) return oneSchedule(chosen, query);
-  const { schedules: all } = await read("/v1/schedules?limit=500");
-  const rows = all.map((/** @type {any} */ schedule) => {
+  const { rows: all, links } = await readPage(query, "/v1/schedules", "schedules");
+  const rows = all.map((schedule) => {
     const state = schedule.last_task_state;
-    const path = `/v1/schedules/${enc(schedule.name)}`;
-    const verb = (/** @type {string} */ name, /** @type {string} */ text, /** @type {string} */ done) =>
-      button(text, () => act(`${schedule.name} ${done}`, () => change("POST", `${path}/${name}`)),
-        `${text} ${schedule.name}`);
     return [
       namedLink("schedules", schedule.name),
       [schedule.kind, command(schedule.command)],
       dates(schedule), next(schedule),
       schedule.last_task ? [taskLink(schedule.last_task), " ", state && badge(state), failing(schedule)] : "–",
-      skipped(schedule),
-      may("operator") ? [
-        verb("run", "Run now", "was started"), " ",
-        schedule.is_paused ? verb("resume", "Resume", "is resumed") : verb("pause", "Pause", "is paused"),
-      ] : "–",
+      skipped(schedule), may("operator") ? orders(schedule) : "–",
     ];
   });
   return [
     h("h1", {}, "Schedules"),
     h("section", {},
-      table(["Name", "Task type", "When", "Next", "Last task", "Skipped", "Action"], rows, "There are no schedules.")),
+      table(["Name", "Task type", "When", "Next", "Last task", "Skipped", "Action"], rows, "No schedules here."), links),
   ];
 }
 
+/** @param {{name: string, edition?: string, is_paused: boolean}} schedule */
+function orders({ name, edition, is_paused: isPaused }) {
+  const post = (/** @type {string} */ verb) => change("POST", `/v1/schedules/${enc(name)}/${verb}`, undefined, { edition });
+  return actions(`schedule ${name}`, [
+    { text: "Run now", ask: `Run ${name} now?`, run: () => post("run"), done: ({ id }) => `${name} was started as ${id}` },
+    pauseOrResume(name, isPaused, post),
+  ]);
+}
+
+/** @param {string} name @param {boolean} isPaused @param {(verb: string) => Promise<unknown>} post */
+export const pauseOrResume = (name, isPaused, post) => (isPaused
+  ? { text: "Resume", run: () => post("resume"), done: `${name} is resumed` }
+  : { text: "Pause", run: () => post("pause"), done: `${name} is paused` });
+
 /** The runs of a removed schedule stay in the history. @param {string} name @param {URLSearchParams} query */
 async function oneSchedule(name, query) {
-  const [schedule, runs] =
-    await Promise.all([fitsPath(name) && optional(read(`/v1/schedules/${enc(name)}`)), lastRuns(name, query)]);
+  const [schedule, runs] = await Promise.all([optional(read(`/v1/schedules/${enc(name)}`)), lastRuns(name, query)]);
   return [
     back("schedules"),
-    h("h1", {}, name),
+    spread(h("h1", {}, name), schedule && may("operator") && orders(schedule)),
     schedule === null && remark("There is no such schedule."),
     schedule && h("section", {}, facts([
       ["Task type", [schedule.kind, command(schedule.command)]],
@@ -76,35 +83,32 @@ const SKIPS = {
 /** @param {{skipped: number, skipped_by?: Record<string, number>}} schedule */
 function skipped({ skipped: all, skipped_by: reasons = {} }) {
   const why = Object.keys(reasons).filter((name) => reasons[name]).map((name) => SKIPS[name] ?? name);
-  return all ? [h("span", { class: "odd" }, number(all)), h("small", {}, why.join("; "))] : "–";
+  return all ? [h("span", { class: "odd" }, number(all)), small(why.join("; "))] : "–";
 }
 
 /** @type {import("./app.js").View} */
-export async function kinds({ query, act }) {
-  const [{ kinds: all }, { limits }, finished] =
-    await Promise.all([read("/v1/kinds?limit=500"), read("/v1/limits?limit=500"), throughput(query)]);
-  const rows = all.map((/** @type {any} */ kind) => {
-    const verb = (/** @type {string} */ name, /** @type {string} */ text, /** @type {string} */ done) =>
-      button(text, () => act(`${kind.kind} ${done}`, () => change("POST", `/v1/kinds/${enc(kind.kind)}/${name}`)),
-        `${text} ${kind.kind}`);
-    const action = () =>
-      (kind.state === "open" ? verb("pause", "Pause", "is paused") : verb("resume", "Resume", "is resumed"));
+export async function kinds({ query }) {
+  const [all, limits, finished] =
+    await Promise.all([readPage(query, "/v1/kinds", "kinds"), readPage(query, "/v1/limits", "limits"), throughput(query)]);
+  const rows = all.rows.map((kind) => {
+    const post = (/** @type {string} */ verb) => change("POST", `/v1/kinds/${enc(kind.kind)}/${verb}`);
     return [
       h("a", { href: `#/tasks?kind=${enc(kind.kind)}` }, kind.kind),
       badge(kind.state), number(kind.pending), number(kind.assigned),
-      kind.nodes || h("span", { class: "bad" }, "✕ none"),
+      kind.nodes || bad("none"),
       h("a", { href: address("kinds", { kind: kind.kind }), "aria-label": `Throughput of ${kind.kind}` }, "show"),
-      may("operator") ? action() : "–",
+      may("operator") ? actions(`task type ${kind.kind}`, [pauseOrResume(kind.kind, kind.state !== "open", post)]) : "–",
     ];
   });
   return [
     h("h1", {}, "Task types and limits"),
     section("Task types",
       table(["Task type", "State", "Waiting", "Running", "Nodes", "Throughput", "Action"], rows,
-        "No node runs tasks.")),
+        "No node runs tasks."), all.links),
     finished,
     section("Limits",
-      table(["Name", "Concurrency", "Starts", "Running", "Waiting"], limits.map(limited), "There are no limits.")),
+      table(["Name", "Concurrency", "Starts", "Running", "Waiting"], limits.rows.map(limited), "No limits here."),
+      limits.links),
   ];
 }
 

@@ -1,21 +1,16 @@
 // Sets of shards, and the members that hold them. They are part of the view of the locks.
 
-import { Refused, enc, fitsPath, read } from "./api.js";
-import { h, pages, remark, section, table } from "./dom.js";
+import { Refused, enc, read } from "./api.js";
+import { address, block, detailLink, h, remark, section, table } from "./dom.js";
+import { readPage } from "./paging.js";
+import { describer } from "./sessions.js";
 import { badge } from "./words.js";
 
-/** Maximum number of sets that are shown. */
-const PAGE = 100;
-
-/**
- * Returns the sections about the chosen set and about all sets.
- * @param {import("./app.js").Context} context
- * @param {(id: string) => string} who describes a session
- */
-export async function shards({ query }, who) {
+/** Returns the sections about the chosen set and about all sets. @param {URLSearchParams} query */
+export async function shards(query) {
   const name = query.get("name");
   try {
-    return await Promise.all([name && members(name, who), sets(query)]);
+    return await Promise.all([name && members(name), sets(query)]);
   } catch (error) {
     // The other primitives stay visible.
     if (error instanceof Refused) return [section("Shards", remark(error.message))];
@@ -25,20 +20,19 @@ export async function shards({ query }, who) {
 
 /** @param {URLSearchParams} query */
 async function sets(query) {
-  const page = await read(`/v1/shards?limit=${PAGE}&after=${enc(query.get("after") ?? "")}`);
-  const rows = page.sets.map((/** @type {any} */ set) => [
-    h("a", { href: `#/rights?kind=shards&name=${enc(set.name)}` }, set.name), set.count, set.members, set.held, set.revoked,
-  ]);
+  const page = await readPage(query, "/v1/shards", "sets");
+  const rows = page.rows.map(({ name, count, members: all, held, revoked }) =>
+    [detailLink(name, address("rights", { kind: "shards", name })), count, all, held, revoked]);
   return section("Shards", table(["Set", "Shards", "Members", "Held", "Revoked"], rows, "No set of shards is in use."),
-    pages("#/rights", query, "after", page.next));
+    page.links);
 }
 
-/** @param {string} name @param {(id: string) => string} who */
-async function members(name, who) {
-  if (!fitsPath(name)) return remark("This name cannot be used in a URL. Use the command line.");
+/** @param {string} name */
+async function members(name) {
   const set = await read(`/v1/shards/${enc(name)}`);
+  const who = await describer(set.members);
   const rows = set.members.map((/** @type {any} */ member) => [
-    [who(member.session), " ", member.is_draining && badge("draining")], member.value || "–", numbers(member.grants),
+    [who(member), " ", member.is_draining && badge("draining")], member.value || "–", numbers(member.grants),
     numbers(member.grants.filter((/** @type {any} */ grant) => grant.is_revoked)), fences(member.grants),
   ]);
   return section(`shards ${name}`,
@@ -60,7 +54,7 @@ function numbers(grants) {
 /** @param {any[]} grants */
 function fences(grants) {
   const lines = inOrder(grants).map(({ shard, fence }) => `shard ${shard}: ${fence}`);
-  return lines.length ? h("details", {}, h("summary", {}, "Show"), h("pre", { tabindex: 0 }, lines.join("\n"))) : "–";
+  return lines.length ? h("details", {}, h("summary", {}, "Show"), block("Tokens", lines.join("\n"))) : "–";
 }
 
 /** @param {any[]} grants */

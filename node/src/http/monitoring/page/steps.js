@@ -2,27 +2,18 @@
 //
 // A sleep of a year would hide all other steps. So no wait takes more room than the longest code of a step.
 
-import { Cached, change, clock, enc, fitsPath, may, read } from "./api.js";
+import { actions } from "./actions.js";
+import { Cached, change, clock, enc, may, read } from "./api.js";
+import { BAR_MIN } from "./attempts.js";
 import { percent, sum } from "./charts.js";
-import { address, block, button, chip, field, h, namedLink, remark, s, section, taskLink } from "./dom.js";
+import { address, block, chip, flow, h, namedLink, remark, s, section, small, taskLink } from "./dom.js";
 import { plain } from "./escapes.js";
 import { TEXT_MAX, indented, parsed } from "./payload.js";
 import { badge, counted, date, number, relative, shortened, span } from "./words.js";
 
 /**
- * A step as `/v1/tasks/{id}/steps` describes it.
- * @typedef {{
- *   name: string, kind: string, number: number, state: string, is_reached: boolean, attempt: number,
- *   began_at?: string, ended_at?: string, until?: string, took_ms?: number, output?: string, output_encoding?: string,
- *   output_bytes: number, error?: string, has_undo: boolean, undone_by?: string, has_failed_undo?: boolean,
- *   children?: Children, of?: string[], winner?: string, taken_by?: string, tries?: number, last_error?: string,
- *   is_resting?: boolean,
- * }} Step
- * @typedef {{job: string, total: number, pending: number, running: number, done: number, failed: number}} Children
  * @typedef {{from: number, until: number}} Interval dates in milliseconds
  * @typedef {{place: (time: number) => number, isCut: (interval: Interval) => boolean}} Axis
- * @typedef {import("./task.js").Task} Task
- * @typedef {import("./app.js").Context} Context
  */
 
 /** Maximum number of rows. */
@@ -31,8 +22,6 @@ const PAGE = 100;
 const VALUES_MAX = 64 * 1024;
 /** Maximum length of a value in a row, in characters. */
 const VALUE_MAX = 200;
-/** Minimum width of a bar, as a part of the time line. */
-const BAR_MIN = 0.006;
 
 /** @type {Record<string, string>} The class of a bar, for the states that are not plain waits. */
 const LOOKS = { done: "ok", failed: "fail", running: "run", "timed out": "again", unfinished: "again" };
@@ -63,7 +52,7 @@ export async function stepsOf(task, query) {
   const rows = await Promise.all(shown.map(async (step, place) => h("li", { "data-key": step.name },
     title(step, task, intervals[place]), bar(step, task, intervals[place], axis), notes(step, task),
     await value(task.id, step, step.name === query.get("step"), link))));
-  return h("section", { id: "steps" }, h("div", { class: "row" }, h("h2", {}, "Steps"), chips.length > 1 && chips),
+  return h("section", { id: "steps" }, flow(h("h2", {}, "Steps"), chips.length > 1 && chips),
     h("ol", { class: "attempts steps" }, rows),
     intervals.some((one) => one && axis.isCut(one)) &&
       remark("Long waits are shortened. A bar with a dashed edge is not to scale."));
@@ -124,7 +113,7 @@ function stateOf({ state, kind, is_resting: isResting }, task) {
 function title(step, task, interval) {
   const took = step.took_ms ?? (interval && interval.until - interval.from);
   const state = stateOf(step, task);
-  return h("div", {}, h("strong", {}, `${step.name} `), badge(state, step.state),
+  return h("div", {}, h("strong", {}, `${step.name} `), badge(state, state === "unfinished" ? state : step.state),
     step.kind !== "run" && ` · ${step.kind}`, state === "timed out" && " · timed out", took !== null && ` · ${span(took)}`);
 }
 
@@ -159,7 +148,7 @@ function notes({ kind, state, until, attempt, is_reached: isReached, children, e
     isReached && attempt === 0 && ["taken over from an earlier task"],
   ].flatMap((note) => (note ? [" · ", ...note] : [])).slice(1);
   const failure = state === "pending" ? step.last_error : error;
-  return [all.length > 0 && h("small", {}, all), failure && h("small", { class: "error" }, plain(failure))];
+  return [all.length > 0 && small(all), failure && h("small", { class: "error" }, plain(failure))];
 }
 
 /** @param {Children} children */
@@ -180,14 +169,14 @@ async function value(id, step, isOpen, link) {
   const { name, output = "", output_encoding: encoding, output_bytes: bytes, ended_at: ended } = step;
   if (!bytes) return null;
   const note = (/** @type {string | undefined} */ form) => form === "base64" && "(base64) ";
-  if (output && output.length <= VALUE_MAX) return h("small", {}, note(encoding), h("code", {}, output));
+  if (output && output.length <= VALUE_MAX) return small(note(encoding), h("code", {}, output));
   const toggle = h("a", { href: link({ step: isOpen ? "" : name }) },
     isOpen ? "Hide the value" : `Show the value (${counted(bytes, "byte")})`);
-  if (!isOpen) return h("small", {}, toggle, " ", note(encoding), h("code", {}, shortened(output, VALUE_MAX)));
+  if (!isOpen) return small(toggle, " ", note(encoding), h("code", {}, shortened(output, VALUE_MAX)));
   const { steps: [whole] } =
     await opened.read(`${id} ${name} ${ended}`, () => read(`/v1/tasks/${enc(id)}/steps?name=${enc(name)}`));
   const text = whole?.output ?? "";
-  return h("small", {}, toggle, " ", note(whole?.output_encoding), text.length > TEXT_MAX && "(its beginning)",
+  return small(toggle, " ", note(whole?.output_encoding), text.length > TEXT_MAX && "(its beginning)",
     block(`Value of ${name}`, indented(text.slice(0, TEXT_MAX))));
 }
 
@@ -201,27 +190,34 @@ export function standing({ waits_for: step, pause }) {
   return [what, until && ` ${ENDINGS[kind] ?? "ends"} `, until && relative(until)];
 }
 
-/** Returns the actions that end the wait or the pause of a task. @param {Task} task @param {Context["act"]} act */
-export function waitActions({ id, waits_for: step, pause }, act) {
-  if (!may("submitter")) return null;
-  const path = `/v1/tasks/${enc(id)}`;
-  const resume = () => confirm(`Resume ${id}? Steps without a stored value will run again.`) &&
-    act(`${id} is resumed`, () => change("POST", `${path}/resume`, {}));
-  if (pause) return h("div", { class: "row" }, button("Resume the task", resume));
-  if (!step || step.children) return null;
-  const { name, kind } = step;
-  const text = SKIPS[kind] ?? "Skip the sleep";
-  const skip = button(text, () => confirm(`End the wait for ${name} now?`) &&
-    act(`the wait for ${name} has ended`, () => change("POST", `${path}/steps/skip`, { name })));
-  /** @param {Event} event */
-  const send = (event) => {
-    const given = field(event, "value");
+/** Returns the actions that end the wait or the pause of a task. @param {Task} task */
+export function waitActions({ id, waits_for: step, pause }) {
+  const post = (/** @type {string} */ verb, fields = {}) => change("POST", `/v1/tasks/${enc(id)}/${verb}`, fields);
+  const { name = "", kind = "" } = step ?? {};
+  const isWaiting = !pause && step && !step.children;
+  const isSignal = isWaiting && kind === "signal" && !step.of;
+  const ask = (/** @type {HTMLFormElement} */ form) => {
+    const given = String(new FormData(form).get("value"));
     const warning = parsed(given) === undefined ? " It is not JSON, which handlers in Rust and Python need." : "";
     return confirm(`Send the signal ${name}? Its value cannot be changed once the task has read it.${warning}`) &&
-      act(`the signal ${name} is sent`, () => change("POST", `${path}/signals/${enc(name)}`, { value: given }));
+      { value: given };
   };
-  if (kind !== "signal" || step.of || !fitsPath(name)) return h("div", { class: "row" }, skip);
-  return h("form", { class: "row", "data-key": name, onsubmit: send },
-    h("input", { name: "value", placeholder: 'JSON, such as "yes"', "aria-label": `Value of the signal ${name}` }),
-    h("button", {}, "Send the signal"), skip);
+  // The key keeps a value that the user has typed from being sent to the next signal.
+  return may("submitter") && h("form", { class: "row waiting", "data-key": name },
+    isSignal &&
+      h("input", { name: "value", placeholder: 'JSON, such as "yes"', "aria-label": `Value of the signal ${name}` }),
+    actions(`wait of ${id}`, [
+      pause && {
+        text: "Resume the task", ask: `Resume ${id}? Steps without a stored value will run again.`,
+        run: () => post("resume"), done: `${id} is resumed`,
+      },
+      isSignal && {
+        text: "Send the signal", ask, run: (fields) => post(`signals/${enc(name)}`, fields),
+        done: `the signal ${name} is sent`,
+      },
+      isWaiting && {
+        text: SKIPS[kind] ?? "Skip the sleep", ask: `End the wait for ${name} now?`,
+        run: () => post("steps/skip", { name }), done: `the wait for ${name} has ended`,
+      },
+    ]));
 }

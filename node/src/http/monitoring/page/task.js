@@ -1,48 +1,26 @@
 // One task: its error or its progress, its input, its result, its steps, its attempts and its output.
 
+import { actions } from "./actions.js";
 import { Refused, change, enc, may, read } from "./api.js";
 import { attemptsOf, durationOf, timeline } from "./attempts.js";
 import { coloured } from "./colours.js";
 import { LOST_WARNING, mayReplay } from "./dead.js";
-import { back, block, button, chip, facts, h, namedLink, progress, prose, remark, section, taskLink } from "./dom.js";
+import { back, block, chip, facts, flow, h, namedLink, progress, prose, remark, section, spread, taskLink } from "./dom.js";
 import { plain } from "./escapes.js";
 import { expiredTask } from "./history.js";
 import { TEXT_MAX, exitOf, indented, inputOf } from "./payload.js";
 import { stepsOf, waitActions } from "./steps.js";
 import { logView } from "./view.js";
-import { badge, command, counted, date, numbered, relative, span } from "./words.js";
+import { badge, command, counted, date, numbered, relative, size, span } from "./words.js";
 
-/**
- * A task as `/v1/tasks` describes it. Its field `output` has the result, or the details of a failure.
- * @typedef {{
- *   id: string, kind: string, state: string, is_final: boolean, attempts: number, history: TaskEvent[],
- *   submitted_ms: number, submitted_at?: string, ended_ms?: number, ended_at?: string, not_before_at?: string,
- *   deadline_at?: string, progress?: {fraction: number | null, text: string}, message?: string, output?: string,
- *   output_encoding?: string, replay?: string, replay_of?: string, after?: string[], tenant?: string,
- *   once_key: string | null, options?: TaskOptions, is_held?: boolean, awaits?: string, warning?: string,
- *   job?: string, number?: number, line?: number, summary?: string, schedule?: string, parent?: string,
- *   step_count?: number, waits_for?: import("./steps.js").Step, pause?: {step: string, why: string},
- *   is_closing?: boolean, is_child?: boolean, first_key?: string, kept_until?: string,
- *   restarts?: number, queued_signals?: number, submitter?: string,
- * }} Task
- * @typedef {{
- *   at_ms: number, attempt: number, event: string, text: string, node?: string, label?: string, worker_name?: string,
- *   is_suspended?: boolean,
- * }} TaskEvent
- * @typedef {{
- *   delivery: string, retries: number, backoff_ms: number, timeout_ms: number, priority: number, keep_ms: number,
- *   needs: Record<string, string>, limits: string[], one_per: string | null, survive_outage_ms?: number,
- *   backoff_max_ms?: number, jitter?: string, resources?: Record<string, number>,
- * }} TaskOptions
- * @typedef {{cpu_ms?: number, peak_memory?: number}} Usage
- */
+/** @typedef {{cpu_ms?: number, peak_memory?: number}} Usage */
 /** @typedef {import("./app.js").Context} Context */
 
 /** Maximum number of attempts whose output is offered. */
 const ATTEMPTS_MAX = 20;
 
 /** @param {Context} context @param {string} id */
-export async function oneTask({ query, now, act }, id) {
+export async function oneTask({ query, now }, id) {
   /** @type {Task} */
   let task;
   try {
@@ -57,10 +35,10 @@ export async function oneTask({ query, now, act }, id) {
   ]);
   return [
     back("tasks"),
-    h("div", { class: "row spread" },
-      h("div", {}, h("h1", {}, `${id} · ${task.kind} · `, badge(task.state)), summary(task, now)), action(task, act)),
+    spread(
+      h("div", {}, h("h1", {}, `${id} · ${task.kind} · `, badge(task.state)), summary(task, now)), action(task)),
     task.warning && section("Warning", h("p", { class: "error" }, task.warning)),
-    task.state === "done" ? result(task, why) : task.is_final ? failure(task, why) : activity(task, why, act),
+    task.state === "done" ? result(task, why) : task.is_final ? failure(task, why) : activity(task, why),
     steps,
     given,
     task.attempts > 0 && section("Attempts", timeline(task, now)),
@@ -92,22 +70,23 @@ const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", su
 const effort = (task, now) => (task.attempts > 1 || attemptsOf(task).at(-1)?.state === "suspended"
   ? counted(task.attempts, "attempt") : `ran ${durationOf(task, now)}`);
 
-/** @param {Task} task @param {Context["act"]} act */
-function action({ id, kind, state, is_final: isFinal, is_held: isHeld, replay, replay_of: original, ...task }, act) {
-  if (!may("submitter")) return null;
-  const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
-    change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled in the web UI" }));
-  const again = () => (state !== "lost" || confirm(`Replay ${id}? ${LOST_WARNING}`)) &&
-    act(`${id} is replayed`, () => change("POST", "/v1/tasks:replay", { tasks: [id] }));
-  const release = () => confirm(`Release ${id}? If the lost cluster already ran it, it will run twice.`) &&
-    act(`${id} is released`, () => change("POST", "/v1/held-tasks:release", { tasks: [id] }));
-  if (isHeld && may("operator")) {
-    return h("div", { class: "row" }, button("Release the task", release), button("Cancel the task", cancel));
-  }
-  if (!isFinal) return button("Cancel the task", cancel);
-  if (task.is_child || task.is_closing) return null;
-  const isReplayable = ["failed", "lost"].includes(state) || (state === "cancelled" && original);
-  return isReplayable && !replay && mayReplay(kind) && button("Replay the task", again);
+/** @param {Task} task */
+function action({ id, kind, state, is_final: isFinal, is_held: isHeld, replay, replay_of: original, ...task }) {
+  const hasFailed = ["failed", "lost"].includes(state) || (state === "cancelled" && Boolean(original));
+  return may("submitter") && actions(id, [
+    isHeld && may("operator") && {
+      text: "Release the task", ask: `Release ${id}? If the lost cluster already ran it, it will run twice.`,
+      run: () => change("POST", "/v1/held-tasks:release", { tasks: [id] }), done: `${id} is released`,
+    },
+    !isFinal && {
+      text: "Cancel the task", ask: `Cancel ${id}?`, done: `${id} is cancelled`,
+      run: () => change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled in the web UI" }),
+    },
+    isFinal && hasFailed && !task.is_child && !task.is_closing && !replay && mayReplay(kind) && {
+      text: "Replay the task", ask: state === "lost" ? `Replay ${id}? ${LOST_WARNING}` : undefined,
+      run: () => change("POST", "/v1/tasks:replay", { tasks: [id] }), done: `${id} is replayed`,
+    },
+  ]);
 }
 
 /** Returns the reasons for the state of a task, as sentences. @param {Task} task @returns {Promise<string[]>} */
@@ -122,11 +101,13 @@ async function reasons(task) {
     .map(({ text }) => plain(task.message ? text.replace(`: ${task.message}`, "") : text));
 }
 
-/** @param {Task} task @param {string[]} why @param {Context["act"]} act */
-const activity = (task, why, act) => h("section", { class: task.pause && "caution" },
+/** @param {Task} task @param {string[]} why */
+const activity = (task, why) => h("section", { class: task.pause && "caution" },
   h("h2", {}, task.pause ? "Why it is paused" : task.state === "pending" ? "Why it waits" : "Progress"),
-  task.progress && progress(task.progress.fraction, task.progress.text), why.map((text) => h("p", {}, prose(text))),
-  waitActions(task, act));
+  // The form keeps its place, and what a user has typed, when the reasons change.
+  h("div", {}, task.progress && progress(task.progress.fraction, task.progress.text),
+    why.map((text) => h("p", {}, prose(text)))),
+  waitActions(task));
 
 /** Returns the error of a task with its traceback. @param {Task} task @param {string[]} why */
 function failure(task, why) {
@@ -195,19 +176,14 @@ async function input(task) {
 async function output(task, attempt) {
   const numbers = Array.from({ length: Math.min(task.attempts, ATTEMPTS_MAX) }, (_, place) => task.attempts - place);
   const chips = numbers.reverse().map((one) => chip(`#${one}`, `#/tasks/${task.id}?attempt=${one}`, one === attempt));
-  return h("section", {}, h("div", { class: "row" }, h("h2", {}, "Output"), chips.length > 1 && chips),
+  return h("section", {}, flow(h("h2", {}, "Output"), chips.length > 1 && chips,
+    task.attempts > ATTEMPTS_MAX && remark(`These are the last ${ATTEMPTS_MAX} of ${task.attempts} attempts.`)),
     await logView(task.id, attempt));
-}
-
-/** Returns an amount of memory in binary units. @param {number} bytes */
-export function memory(bytes) {
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return `${Math.floor((100 * bytes) / 1024 ** power) / 100} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
 /** Returns the resources that a task asks for. @param {TaskOptions | undefined} options */
 export const askedAmounts = (options) => Object.entries(options?.resources ?? {})
-  .map(([name, amount]) => `${name}=${name === "memory" ? memory(amount) : amount}`).join(", ");
+  .map(([name, amount]) => `${name}=${name === "memory" ? size(amount) : amount}`).join(", ");
 
 /** Returns the CPU time and the peak memory of a finished command. @param {Task} task @returns {Usage} */
 const usageOf = ({ kind, output: text = "" }) => (kind === "exec" && exitOf(text)?.usage) || {};
@@ -217,7 +193,7 @@ const details = ({ options, ...task }, usage) => section("Details", facts([
   ["Submitted", task.submitted_at && date(task.submitted_at)],
   ["Finished", task.ended_at && date(task.ended_at)],
   ["CPU time", usage.cpu_ms !== undefined && span(Number(usage.cpu_ms))],
-  ["Peak memory", usage.peak_memory && `at least ${memory(Number(usage.peak_memory))}`],
+  ["Peak memory", usage.peak_memory && `at least ${size(Number(usage.peak_memory))}`],
   ["Deadline", task.deadline_at && date(task.deadline_at)],
   ["After", task.after?.flatMap((id) => [taskLink(id), " "])],
   ["Delivery", options?.delivery],

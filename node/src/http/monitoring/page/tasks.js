@@ -11,8 +11,6 @@ import { standing } from "./steps.js";
 import { oneTask, submitted } from "./task.js";
 import { badge, errorLine, relative, stateValue, stateWord } from "./words.js";
 
-/** @typedef {import("./task.js").Task} Task */
-
 const FIELDS = ["Task", "Command", "State", "Submitted", "Duration", "Attempts", "Node", "About"];
 const STATES = {
   "": "all", waiting: "waiting", running: "running", done: "done", failed: "failed", cancelled: "cancelled", lost: "lost",
@@ -56,7 +54,7 @@ async function list({ query, now, refresh }, filter) {
   ];
   const rows = await Promise.all(found.tasks.map((task) => rowsOf(task, { source: "tasks", filter, cells, refresh })));
   const empty = found.next ? "No matches so far. The next page searches older tasks." : "No matching tasks.";
-  return h("section", { class: "tasks" }, table(FIELDS, rows.flat(), empty), pages("#/tasks", query, "before", found.next),
+  return h("section", { class: "tasks" }, table(FIELDS, rows.flat(), empty), pages(query, "before", found.next),
     IN_HISTORY.includes(state) && h("p", { class: "dim" }, "The records of finished tasks expire. ",
       h("a", { href: address("history", filter) }, "Search the history"), " for older tasks."));
 }

@@ -1,7 +1,7 @@
 // Numbers, times and states as people read them.
 
 import { clock } from "./api.js";
-import { h, taskLink } from "./dom.js";
+import { h, small, taskLink } from "./dom.js";
 import { plain } from "./escapes.js";
 
 /** Returns a whole number with separators. @param {number} value */
@@ -33,21 +33,16 @@ export function commandLine(text, from = 0) {
 }
 
 /** Returns a command as a line below a name. @param {string | undefined} text */
-export const command = (text) => text && h("small", {}, commandLine(text));
+export const command = (text) => text && small(commandLine(text));
 
 /** Returns an error for a list, without colour codes. @param {string | null | undefined} text */
 export const errorLine = (text) => shortened(plain(text ?? ""), ERROR_MAX);
-
-/** @typedef {{on_failure?: {kind: string, command?: string} | null, last_hook?: string | null}} Hooked */
 
 /** Returns the failure hook of a job or a schedule, with its last task. @param {Hooked} owner */
 export const hookOf = ({ on_failure: hook, last_hook: task }) =>
   hook && [h("code", {}, hook.command ?? hook.kind), task && " · last ", task && taskLink(task)];
 
-/**
- * Returns a duration in words.
- * @param {number | null | undefined} ms
- */
+/** Returns a duration in words. @param {number | null | undefined} ms */
 export function span(ms) {
   if (ms === null || ms === undefined) return "–";
   if (ms < 1000) return `${Math.round(Math.max(0, ms))} ms`;
@@ -61,8 +56,8 @@ export function span(ms) {
 
 /** Returns a size with its unit, such as "1.5 GiB". @param {number} bytes */
 export function size(bytes) {
-  const power = [1, 2, 3, 4].findLast((each) => bytes >= 1024 ** each);
-  return power ? `${(bytes / 1024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB` : `${bytes} B`;
+  const power = [1, 2, 3, 4].findLast((each) => bytes >= 1024 ** each) ?? 0;
+  return `${Math.floor((100 * bytes) / 1024 ** power) / 100} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
@@ -70,10 +65,7 @@ const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle
 /** Returns a date in the form and the time zone of the user, with the name of that zone. @param {string} text */
 export const date = (text) => DATE.format(new Date(text));
 
-/**
- * Returns the time since a date or until it, with the date as a tooltip.
- * @param {string} text
- */
+/** Returns the time since a date or until it, with the date as a tooltip. @param {string} text */
 export function relative(text) {
   const age = clock() - Date.parse(text);
   const words = Math.abs(age) < 2000 ? "now" : age > 0 ? `${span(age)} ago` : `in ${span(-age)}`;
@@ -81,7 +73,7 @@ export function relative(text) {
 }
 
 /** Returns the same, with the date below it. @param {string | undefined} text */
-export const moment = (text) => (text ? [relative(text), h("small", {}, date(text))] : "–");
+export const moment = (text) => (text ? [relative(text), small(date(text))] : "–");
 
 /** The states of tasks that have another name for people than in JSON. */
 const WORDS = new Map([["pending", "waiting"], ["assigned", "running"]]);
@@ -101,10 +93,7 @@ const STATES = {
   stopping: ["↓", "odd"], suspended: ["◷", "dim"], "timed out": ["◷", "odd"], unfinished: ["⊘", "dim"],
 };
 
-/**
- * Returns a state as a symbol and a word.
- * @param {string | undefined} state
- */
+/** Returns a state as a symbol and a word. @param {string | undefined} state */
 export function badge(state = "unknown", word = stateWord(state)) {
   const [symbol, colour] = STATES[stateWord(state)] ?? ["·", "dim"];
   return h("span", { class: `whole ${colour}` }, h("span", { "aria-hidden": "true" }, `${symbol} `), word);

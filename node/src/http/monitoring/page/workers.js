@@ -1,12 +1,12 @@
 // The workers: a lane for each slot of a node, with the attempts of the last minute, and the workers outside of nodes.
 
+import { actions } from "./actions.js";
 import { Cached, change, enc, may, read } from "./api.js";
 import { LOOKS, attemptsOf } from "./attempts.js";
 import { fitting, scale } from "./charts.js";
-import { button, h, remark, s, table, taskLink } from "./dom.js";
+import { flow, h, remark, s, table, taskLink, warning } from "./dom.js";
 import { nodeRows, select, workerRow } from "./fleet.js";
-import { memory } from "./task.js";
-import { badge, span } from "./words.js";
+import { badge, counted, size, span } from "./words.js";
 
 /** Time that the lanes show, in milliseconds. */
 const SPAN = 60_000;
@@ -27,19 +27,15 @@ const listed = new Cached(0, 5000);
 
 /** @type {import("./app.js").View} */
 export async function workers(context) {
-  const { members, now, act } = context;
+  const { members, now } = context;
   // Behind a backlog, the newest tasks are all still waiting. So each group of states has a list of its own.
   const states = ["pending", "assigned", "done,failed,cancelled,lost"];
   const pages = await Promise.all(states.map((state) => read(`/v1/tasks?state=${state}&newest&limit=${TASKS_MAX}`)));
   const outside = await listed.read("", readOutside);
   const tasks = new Map(pages.flatMap((page) => page.tasks).map((task) => [task.id, task]));
-  /** @type {Map<string, Run[]>} */
-  const runs = new Map();
-  for (const task of tasks.values()) {
-    for (const attempt of attemptsOf(task).filter(({ until }) => until === null || until > now - SPAN)) {
-      runs.set(attempt.node, [...(runs.get(attempt.node) ?? []), { ...attempt, task: task.id, kind: task.kind }]);
-    }
-  }
+  const all = [...tasks.values()]
+    .flatMap((task) => attemptsOf(task).map((one) => ({ ...one, task: task.id, kind: task.kind })));
+  const runs = Map.groupBy(all.filter(({ until }) => until === null || until > now - SPAN), ({ node }) => node);
   const nodes = members.filter((member) => member.slots !== undefined);
   const isCut = pages[states.indexOf("assigned")].tasks.length >= TASKS_MAX;
   const inner = select(nodeRows(nodes), context, "workers", "nodes");
@@ -47,17 +43,17 @@ export async function workers(context) {
   const outer = select(outside.workers.map(workerRow), context, "workers", "outside");
   return [
     h("h1", {}, "Workers"),
-    remark(`The last minute, with at most ${TASKS_MAX} finished tasks: ` +
+    remark(`The last minute, with at most ${TASKS_MAX} each of the waiting, running and finished tasks: ` +
       "▶ running, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled, ◷ suspended at a step."),
     nodes.length === 0 && h("p", {}, "No node runs tasks at the moment."),
     inner.above,
-    inner.rows.map(({ item }) => worker(item, runs.get(item.node) ?? [], now, act, isCut)),
+    inner.rows.map(({ item }) => worker(item, runs.get(item.node) ?? [], now, isCut)),
     inner.below,
     outside.workers.length > 0 && h("section", {},
       h("h2", {}, "External workers"),
       outer.above,
       table(["Name", "Node", "State", "Running", ...(hasResources ? ["Resources"] : []), "Task types", "Action"],
-        outer.rows.map(({ item }) => row(item, act, hasResources))),
+        outer.rows.map(({ item }) => row(item, hasResources))),
       outer.below,
       outside.next && remark("Some workers are not shown. `tenure worker ls` lists them all.")),
   ].flat();
@@ -76,12 +72,13 @@ async function readOutside() {
   return { workers: all, next };
 }
 
-/** @param {any} one an external worker @param {import("./app.js").Context["act"]} act @param {boolean} hasResources */
-function row(one, act, hasResources) {
-  const kinds = one.kinds.slice(0, KINDS_MAX).join(", ") + (one.kinds.length > KINDS_MAX ? ", …" : "");
+/** @param {any} one an external worker @param {boolean} hasResources */
+function row(one, hasResources) {
+  const kinds = one.kinds.slice(0, KINDS_MAX).join(", ") +
+    (one.kinds.length > KINDS_MAX ? ` and ${one.kinds.length - KINDS_MAX} more` : "");
   const state = badge(workerRow(one).states[0]);
   const load = [`${one.assigned} of ${one.slots}`, ...(hasResources ? [resourcesOf(one) || "–"] : [])];
-  return [one.name, one.label, state, ...load, kinds, order(one.id, one.name, one.is_drained, act) || "–"];
+  return [one.name, one.label, state, ...load, kinds, order(one.id, one.name, one.is_drained) || "–"];
 }
 
 /** Returns the used and offered amounts, such as "cpus 2 of 8". @param {any} one a node or an external worker */
@@ -89,7 +86,7 @@ function resourcesOf(one) {
   const used = new Map(Object.entries(one.used ?? {}));
   return Object.entries(one.resources ?? {}).map(([name, offered]) => {
     const taken = used.get(name) ?? 0;
-    return name === "memory" ? `memory ${memory(taken)} of ${memory(offered)}` : `${name} ${taken} of ${offered}`;
+    return name === "memory" ? `memory ${size(taken)} of ${size(offered)}` : `${name} ${taken} of ${offered}`;
   }).join(" · ");
 }
 
@@ -98,39 +95,32 @@ function resourcesOf(one) {
  * @param {string} id
  * @param {string} name
  * @param {boolean} isDrained
- * @param {import("./app.js").Context["act"]} act
  */
-function order(id, name, isDrained, act) {
-  const path = `/v1/nodes/${enc(id)}`;
-  const drain = () => act(`${name} gets no more tasks`, () => change("POST", `${path}/drain`));
-  const undrain = () => act(`${name} gets tasks again`, () => change("POST", `${path}/undrain`));
-  return may("operator") && (isDrained ? button("Undrain", undrain, `Undrain ${name}`) : button("Drain", drain, `Drain ${name}`));
+function order(id, name, isDrained) {
+  const [text, done] = isDrained ? ["Undrain", "gets tasks again"] : ["Drain", "gets no more tasks"];
+  const run = () => change("POST", `/v1/nodes/${enc(id)}/${text.toLowerCase()}`);
+  return may("operator") && actions(`worker ${name}`, [{ text, run, done: `${name} ${done}` }], id);
 }
 
-/**
- * @param {any} member
- * @param {Run[]} runs
- * @param {number} now
- * @param {import("./app.js").Context["act"]} act
- * @param {boolean} isCut true if more tasks may run than were read
- */
-function worker(member, runs, now, act, isCut) {
+/** @param {any} member @param {Run[]} runs @param {number} now @param {boolean} isCut more tasks may run than were read */
+function worker(member, runs, now, isCut) {
   const running = runs.filter((run) => run.until === null);
-  const unlisted = isCut && member.assigned > 0
-    ? `Its tasks are not among the ${TASKS_MAX} newest running tasks.` : "Idle.";
+  const unlisted = isCut ? member.assigned - running.length : 0;
   return h("section", {},
-    h("div", { class: "row" },
+    flow(
       h("h2", {}, member.label),
       badge(member.is_drained ? "drained" : member.state),
       h("span", {}, `${member.assigned} of ${member.slots} slots in use`),
-      order(member.node, member.label, member.is_drained, act)),
+      order(member.node, member.label, member.is_drained)),
     member.resources && h("p", {}, `Reserved on the node itself: ${resourcesOf(member)}`),
-    member.failing && h("p", { class: "odd" }, `⚠ ${member.failing.kind} fails here: ${member.failing.last_failure}`),
+    member.failing && warning(`${member.failing.kind} fails here: ${member.failing.last_failure}`),
     lanes(member, runs, now),
     scale([0, 0.25, 0.5, 0.75, 1].map((at) => ({ at, text: at < 1 ? `−${span(SPAN * (1 - at))}` : "now" }))),
-    h("p", {}, running.length ? "Runs " : unlisted, running.flatMap((run, place) => [
+    h("p", {}, running.length ? "Runs " : unlisted <= 0 && "Idle.", running.flatMap((run, place) => [
       place > 0 && " · ", taskLink(run.task), ` ${run.kind} (${span(now - run.from)})`,
-    ])));
+    ])),
+    unlisted > 0 && remark(`Not shown: ${counted(unlisted, "running task")}.`),
+    member.slots > LANES_MAX && remark(`The chart has lanes for ${LANES_MAX} of the ${member.slots} slots.`));
 }
 
 /** @param {any} member @param {Run[]} runs @param {number} now */

@@ -15,7 +15,7 @@ const NAMED_MAX = 10;
 
 /** @type {Cached<import("./listing.js").Listing>} */
 const lastDay = new Cached(10_000, 60_000);
-/** @type {Cached<{jobs: import("./jobs.js").Job[], next: string | null} | Error>} */
+/** @type {Cached<{jobs: Job[], next: string | null} | Error>} */
 const allJobs = new Cached(10_000, 60_000);
 
 /** Returns the number of failed tasks as a link to their list, and its scope. @returns {Promise<[HTMLElement, string]>} */

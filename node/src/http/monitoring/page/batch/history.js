@@ -1,7 +1,7 @@
 // Ended tasks from the history of the node: their list, the last runs of a schedule, and a task whose record has expired.
 
-import { Cached, enc } from "./api.js";
-import { address, block, facts, h, namedLink, pages, remark, section, table, taskLink, warning } from "./dom.js";
+import { Cached } from "./api.js";
+import { address, block, facts, h, namedLink, pages, remark, section, spread, table, taskLink, warning } from "./dom.js";
 import { plain } from "./escapes.js";
 import { CONDITIONS, choices, conditions, filterOf } from "./filters.js";
 import { listing } from "./listing.js";
@@ -38,12 +38,13 @@ export async function history({ query, go, refresh }) {
     [...outcome(task), errorLine(plain(task.error ?? "").trimEnd().split("\n").at(-1) || task.message) || "–"];
   const rows = await Promise.all(found.tasks.map((task) => rowsOf(task, { source: "history", filter, cells, refresh })));
   return [
-    h("h1", {}, "History"),
-    h("div", { class: "row spread" },
+    spread(h("h1", {}, "History"),
+      h("a", { href: address("tasks", { state: "dead", kind: filter.kind }) }, "Dead tasks, to replay →")),
+    spread(
       choices("history", filter, "state", STATES), choices("history", filter, "since", PERIODS)),
     conditions("history", filter, names, go),
     h("section", { class: "tasks" },
-      withGaps(["Task", "Command", ...OUTCOME, "About"], rows, found), pages("#/history", query, "before", found.next),
+      withGaps(["Task", "Command", ...OUTCOME, "About"], rows, found), pages(query, "before", found.next),
       h("p", { class: "dim" }, "Waiting and running tasks, with their finished children, are in ",
         h("a", { href: address("tasks", filterOf(query, CONDITIONS)) }, "Tasks"), ".")),
   ];
@@ -55,7 +56,7 @@ export async function lastRuns(name, query) {
   const rows = found.tasks.map((task) =>
     [[taskLink(task.id), ...outcome(task), task.message || task.error ? failure(task) : "–"]]);
   return h("section", { class: "tasks" }, h("h2", {}, "Last runs"),
-    withGaps(["Task", ...OUTCOME, "About"], rows, found), pages(`#/schedules/${enc(name)}`, query, "before", found.next));
+    withGaps(["Task", ...OUTCOME, "About"], rows, found), pages(query, "before", found.next));
 }
 
 /** Returns the sections about a task without a record. @param {string} id @param {string} absence the node's words */

@@ -1,29 +1,24 @@
 // Jobs with their progress, and one job with its failures and its tasks. Each read is bounded, however large the job is.
 
-import { Cached, change, enc, fitsPath, may, optional, read } from "./api.js";
+import { actions } from "./actions.js";
+import { Cached, change, enc, may, optional, read } from "./api.js";
 import { durationOf } from "./attempts.js";
 import { percent } from "./charts.js";
 import { LOST_WARNING, errorOf, mayReplay } from "./dead.js";
 import {
-  address, back, button, chip, facts, field, h, namedLink, pages, remark, s, section, table, taskLink,
+  address, back, chip, facts, field, flow, h, namedLink, pages, remark, s, section, small, spread, table, taskLink, warning,
 } from "./dom.js";
 import { countFiles, filesRemark, filesSection } from "./outputs.js";
+import { readPage } from "./paging.js";
+import { pauseOrResume } from "./plans.js";
 import { commandOf } from "./rows.js";
-import { askedAmounts, memory } from "./task.js";
+import { askedAmounts } from "./task.js";
 import {
-  badge, command, commandLine, counted, date, errorLine, hookOf, number, numbered, relative, span,
+  badge, command, commandLine, counted, date, errorLine, hookOf, number, numbered, relative, size, span,
 } from "./words.js";
 
 /**
- * A job as `/v1/jobs` describes it.
- * @typedef {Record<typeof STATES[number], number> & import("./words.js").Hooked & {
- *   name: string, id: number, description: string, state: string, has_ended: boolean, is_closed: boolean,
- *   message: string | null, total: number, expected_tasks: number | null, per_second: number | null,
- *   left_ms: number | null, created_at: string | null, ended_at: string | null, expires_at: string | null,
- *   max_running: number | null, max_failures: number | null, keep_ms: number, kinds: string[], owner?: string,
- *   is_paused?: boolean, priority?: number | null, submitter?: string, waits_for?: string[],
- * }} Job
- * @typedef {{job: Job, tasks: import("./task.js").Task[], next: number | null}} Members
+ * @typedef {{job: Job, tasks: Task[], next: number | null}} Members
  * @typedef {{
  *   state: string, pattern: string, example: string, task: string, count: number, numbers: number[], lines?: number[],
  * }} Group
@@ -54,37 +49,38 @@ export async function jobs(context) {
   const { path: [name], query } = context;
   const title = h("h1", {}, "Jobs");
   if (name) return [back("jobs"), ...await oneJob(context, name)];
-  /** @type {{jobs: Job[], next: string | null}} */
-  const page = await read(`/v1/jobs?limit=${PAGE}&after=${enc(query.get("after") ?? "")}`);
-  await countFiles(page.jobs);
-  const rows = page.jobs.map((job) => [
-    [namedLink("jobs", job.name), command(job.description)], stateOf(job), [bar(job), h("small", {}, counts(job))],
+  const page = await readPage(query, "/v1/jobs", "jobs");
+  await countFiles(page.rows);
+  const rows = page.rows.map((/** @type {Job} */ job) => [
+    [namedLink("jobs", job.name), command(job.description)], stateOf(job), [bar(job), small(counts(job))],
     pace(job) || "–", [job.created_at ? relative(job.created_at) : "–", creator(job)],
   ]);
   return [title, h("section", { class: "jobs" },
-    table(["Job", "State", "Progress", "Speed", "Created"], rows, "There are no jobs."),
-    pages("#/jobs", query, "after", page.next))];
+    table(["Job", "State", "Progress", "Speed", "Created"], rows, "No jobs here."), page.links)];
 }
 
 /** @param {Context} context @param {string} name */
 async function oneJob(context, name) {
-  const { query } = context;
-  const absent = (/** @type {string} */ why) => [h("h1", {}, name), h("section", {}, remark(why))];
-  if (!fitsPath(name)) return absent("This name cannot be used in a URL. Use the command line.");
+  const { query, redirect } = context;
+  const line = Number(query.get("line"));
+  if (Number.isSafeInteger(line) && line > 0) {
+    query.set("from", String(await numberOfLine(name, line)));
+    redirect(address(`jobs/${enc(name)}`, { from: query.get("from") }));
+  }
   const range = `from=${enc(query.get("from") || "1")}&limit=${PAGE}${query.has("failed") ? "&failed" : ""}`;
   /** @type {Members | null} */
   const page = await optional(read(`/v1/jobs/${enc(name)}/tasks?brief&${range}`));
-  if (!page) return absent("There is no such job. It may have expired or been removed.");
+  if (!page) return [h("h1", {}, name), remark("There is no such job. It may have expired or been removed.")];
   const { job } = page;
   await countFiles([job]);
   return [
-    h("div", { class: "row spread" }, h("h1", {}, `${name} · `, stateOf(job)), actions(job, context)),
+    spread(h("h1", {}, `${name} · `, stateOf(job)), orders(job)),
     section("Progress",
       job.owner &&
         h("p", {}, "These tasks are the children of ", taskLink(job.owner), ". Cancel that task to stop them."),
       job.description && h("p", {}, h("code", {}, job.description)),
       bar(job), h("p", {}, counts(job)), pace(job) && h("p", {}, pace(job)),
-      job.message && h("p", { class: "odd" }, `⚠ The job starts no more tasks: ${job.message}.`),
+      job.message && warning(`The job starts no more tasks: ${job.message}.`),
       isPaused(job) && remark("The job starts no task until it is resumed. Running tasks continue."),
       job.waits_for && h("p", {}, "The job starts no task while it waits for ",
         job.waits_for.flatMap((other, place) => [place > 0 && ", ", namedLink("jobs", other)]), "."),
@@ -99,8 +95,24 @@ async function oneJob(context, name) {
   ];
 }
 
+/**
+ * Returns the number of the first task from this input line on. Empty lines have no task, so it may be lower.
+ * @param {string} name
+ * @param {number} line
+ */
+async function numberOfLine(name, line) {
+  let [low, high] = [1, line];
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    const { tasks: [task] } = await read(`/v1/jobs/${enc(name)}/tasks?brief&from=${middle}&limit=1`);
+    if (task && (task.line ?? task.number) < line) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
 /** @param {Job} job */
-const creator = ({ submitter }) => submitter && h("small", {}, `by ${submitter}`);
+const creator = ({ submitter }) => submitter && small(`by ${submitter}`);
 
 /** @param {Job} job */
 const isPaused = (job) => job.is_paused && !job.has_ended && job.state !== "stopping";
@@ -142,44 +154,38 @@ function pace({ per_second: rate, left_ms: left, ...job }) {
   return left === null ? speed : `${speed}, ${span(left)} left`;
 }
 
-/** @param {Job} job @param {Context} context */
-function actions(job, { act }) {
+/** @param {Job} job */
+function orders(job) {
   const { name, id, kinds, failed, cancelled, lost, has_ended: hasEnded, owner } = job;
-  if (owner) return null;
+  // With the id, the cluster refuses the change if another job has taken the name.
   const post = (/** @type {string} */ verb, fields = {}) =>
-    change("POST", `/v1/jobs/${enc(name)}/${verb}`, { id, ...fields }, CHANGE_MAX);
-  const cancel = () => confirm(`Cancel the job ${name}?`) && act(`${name} is cancelled`, () => post("cancel"));
-  /** @param {boolean} withLost */
-  const retry = (withLost) => {
-    let retried = 0;
-    /** @param {number} after @returns {Promise<void>} */
-    const retryAfter = async (after) => {
-      const portion = await post("retry", { lost: withLost, after });
-      retried += portion.retried;
-      if (portion.next) await retryAfter(portion.next);
-    };
-    const tasks = counted(failed + cancelled + (withLost ? lost : 0), "task");
-    return confirm(`Run ${tasks} again? ${withLost ? LOST_WARNING : ""}`) &&
-      act(() => `${counted(retried, "task")} retried`, () => retryAfter(0));
+    change("POST", `/v1/jobs/${enc(name)}/${verb}`, { id, ...fields }, { wait: CHANGE_MAX });
+  /** @param {boolean} withLost @returns {Promise<number>} */
+  const retryAll = async (withLost, after = 0) => {
+    const { retried, next } = await post("retry", { lost: withLost, after });
+    return retried + (next ? await retryAll(withLost, next) : 0);
   };
-  const set = (/** @type {string} */ done, /** @type {object} */ settings) =>
-    act(`${name} ${done}`, () => post("settings", { set: settings }));
-  const prioritise = () => {
-    const text = prompt(`Priority of the tasks of ${name}; higher priorities start first`,
-      String(job.priority ?? 0))?.trim();
-    // The node refuses a text, whereas NaN would become null and change nothing.
-    return text && set(`has the priority ${text}`, { priority: Number.isFinite(Number(text)) ? Number(text) : text });
+  /** @param {string} text @param {boolean} withLost */
+  const retry = (text, withLost) => kinds.every(mayReplay) && {
+    text, run: () => retryAll(withLost), done: (/** @type {number} */ count) => `${counted(count, "task")} retried`,
+    ask: `Run all ${withLost ? "failed, lost" : "failed"} and cancelled tasks of ${name} again ` +
+      `(${number(failed + cancelled + (withLost ? lost : 0))} so far)? ${withLost ? LOST_WARNING : ""}`,
   };
-  const mayRetry = kinds.every(mayReplay);
-  return may("submitter") && h("div", { class: "row" },
-    mayRetry && failed + cancelled > 0 && button("Retry", () => retry(false)),
-    mayRetry && lost > 0 && button("Retry with lost tasks", () => retry(true)),
-    !hasEnded && [
-      job.is_paused ? button("Resume", () => set("is resumed", { is_paused: false }))
-        : button("Pause", () => set("is paused", { is_paused: true })),
-      button("Set the priority", prioritise),
+  return !owner && may("submitter") && actions(`job ${name}`, [
+    failed + cancelled > 0 && retry("Retry", false),
+    lost > 0 && retry("Retry with lost tasks", true),
+    ...hasEnded ? [] : [
+      pauseOrResume(name, Boolean(job.is_paused), (verb) => post("settings", { set: { is_paused: verb === "pause" } })),
+      {
+        text: "Set the priority", done: `${name} has the new priority`,
+        ask: () => prompt(`Priority of the tasks of ${name}; higher priorities start first`, `${job.priority ?? 0}`)?.trim(),
+        // The node refuses a string, whereas NaN would become null and change nothing.
+        run: (/** @type {string} */ text) =>
+          post("settings", { set: { priority: Number.isFinite(Number(text)) ? Number(text) : text } }),
+      },
+      { text: "Cancel the job", ask: `Cancel the job ${name}?`, run: () => post("cancel"), done: `${name} is cancelled` },
     ],
-    !hasEnded && button("Cancel the job", cancel));
+  ]);
 }
 
 /** @param {Job} job */
@@ -195,7 +201,7 @@ async function failures({ name, id, state }) {
   const items = found.groups.slice(0, GROUPS_MAX).map((group) => h("li", {},
     h("strong", {}, counted(group.count, "task")),
     h("div", {}, errorOf(group, group.count),
-      h("small", {}, badge(group.state), " · first ", taskLink(group.task), " ·", links(group),
+      small(badge(group.state), " · first ", taskLink(group.task), " ·", links(group),
         group.count > group.numbers.length && " …"))));
   return h("section", { class: "alarm" }, h("h2", {}, "Failures"), h("ul", { class: "items" }, items),
     others > 0 && remark(`Not counted in these groups: ${counted(others, "task")}.`));
@@ -211,7 +217,7 @@ async function usage({ name, id, state }) {
   /** @param {string} measure @param {Distribution} all @param {(value: number) => string} text */
   const row = (measure, all, text) =>
     (all ? [[measure, number(all.count), text(all.median), text(all.p90), text(all.max)]] : []);
-  const rows = [...row("CPU time", found.cpu_ms, span), ...row("Peak memory, at least", found.peak_memory, memory)];
+  const rows = [...row("CPU time", found.cpu_ms, span), ...row("Peak memory, at least", found.peak_memory, size)];
   const asked = askedAmounts(/** @type {any} */ ({ resources: found.largest_asked }));
   return rows.length > 0 && section("Usage", table(["Measure", "Commands", "Median", "90%", "Maximum"], rows),
     asked && h("p", {}, `The examined tasks ask for up to ${asked} each.`),
@@ -222,22 +228,23 @@ async function usage({ name, id, state }) {
 function members({ job, tasks, next }, { query, now, go }) {
   const [view, isFiltered] = [`jobs/${enc(job.name)}`, query.has("failed")];
   const hasAll = isFiltered && tasks.length === job.failed + job.lost;
-  const jump = (/** @type {Event} */ event) => go(address(view, { from: field(event, "from") }));
+  const jump = (/** @type {Event} */ event) => go(address(view, { line: field(event, "line") }));
+  const unit = tasks.some(({ line }) => line) ? "line" : "number";
   const shared = sharedLength(tasks.map((task) => (task.kind === "exec" ? commandOf(task) : "")));
   const rows = tasks.map((task) => [
     task.line && task.line !== task.number ? `#${task.number}, line ${task.line}` : `#${task.number}`,
     taskLink(task.id), badge(task.state), durationOf(task, now),
-    [commandLine(commandOf(task), shared) || task.kind, task.message && h("small", {}, errorLine(task.message))],
+    [commandLine(commandOf(task), shared) || task.kind, task.message && small(errorLine(task.message))],
   ]);
   return h("section", { class: "tasks" },
-    h("div", { class: "row spread" },
-      h("div", { class: "row" }, h("h2", {}, "Tasks"),
+    spread(
+      flow(h("h2", {}, "Tasks"),
         chip("all", `#/${view}`, !isFiltered), chip("failed or lost", address(view, { failed: "1" }), isFiltered)),
       h("form", { class: "row", onsubmit: jump },
-        h("input", { name: "from", type: "number", min: 1, placeholder: "number", "aria-label": "Number of a task" }),
+        h("input", { name: "line", type: "number", min: 1, placeholder: unit, "aria-label": `Go to the ${unit}` }),
         h("button", {}, "Go"))),
     table(["Number", "Task", "State", "Duration", "Command"], rows, "No matching tasks."),
-    pages(`#/${view}`, query, "from", next && !hasAll ? String(next) : null));
+    pages(query, "from", next && !hasAll ? String(next) : null));
 }
 
 /** Returns the length of the words before the first difference of commands, or 0 if it is small. @param {string[]} all */

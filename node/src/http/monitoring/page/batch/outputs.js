@@ -2,12 +2,11 @@
 //
 // A count reads all finished tasks of a job. So the jobs of a view are counted one after the other, in the background.
 
-import { Cached, enc, fitsPath, optional, read, waitAtMost } from "./api.js";
-import { h, remark } from "./dom.js";
+import { Cached, enc, optional, read, waitAtMost } from "./api.js";
+import { h, remark, warning } from "./dom.js";
 import { counted, number } from "./words.js";
 
 /**
- * @typedef {import("./jobs.js").Job} Job
  * @typedef {{files: number, missing: number, unknown?: number, one_copy: number, examined: number,
  *   is_sample: boolean}} Outputs
  * @typedef {{job: Job, cache: Cached<Outputs | Error | null>, found?: Outputs | Error | null}} Count
@@ -25,8 +24,7 @@ let counting = null;
 
 /** Counts the files of these jobs, and forgets all others. @param {Job[]} jobs */
 export async function countFiles(jobs) {
-  const mayHaveFiles = (/** @type {Job} */ job) =>
-    job.kinds.includes("exec") && job.done + job.failed + job.cancelled > 0 && fitsPath(job.name);
+  const mayHaveFiles = (/** @type {Job} */ job) => job.kinds.includes("exec") && job.done + job.failed + job.cancelled > 0;
   counts = new Map(jobs.filter(mayHaveFiles).map((job) =>
     [job.id, { cache: new Cached(10_000, 600_000, REST), ...counts.get(job.id), job }]));
   counting ??= countAll().finally(() => { counting = null; });
@@ -69,8 +67,7 @@ export function filesSection({ id }) {
       h("p", { class: "bad" }, `✕ Missing: ${share(found.missing)}. No reachable node or store has them.`),
       remark("Start the nodes that are down, or run these tasks again with `tenure job retry NAME --missing`."),
     ],
-    !!found.unknown &&
-      h("p", { class: "odd" }, `⚠ Unavailable while the store cannot be read: ${share(found.unknown)}.`),
-    found.one_copy > 0 && h("p", { class: "odd" }, `⚠ On only one node: ${share(found.one_copy)}.`),
+    !!found.unknown && warning(`Unavailable while the store cannot be read: ${share(found.unknown)}.`),
+    found.one_copy > 0 && warning(`On only one node: ${share(found.one_copy)}.`),
     found.is_sample && remark(`Only the first ${counted(found.examined, "task")} were checked.`));
 }

@@ -4,7 +4,7 @@
 // same through every node, survives an election, and shows a token only the task types that it may see.
 
 import { Cached, clock } from "./api.js";
-import { address, chip, h, remark, table, warning } from "./dom.js";
+import { address, chip, flow, h, remark, table, warning } from "./dom.js";
 import { inWords } from "./history.js";
 import { listing } from "./listing.js";
 import { counted, number, span } from "./words.js";
@@ -33,7 +33,7 @@ export async function throughput(query) {
   const load = async () => ({ readAt: clock(), ...await listing("history", filter, SAMPLE_MAX) });
   const sample = await cached.latest(load, JSON.stringify(filter));
   return h("section", { id: "throughput" },
-    h("div", { class: "row" }, h("h2", {}, "Throughput and durations"),
+    flow(h("h2", {}, "Throughput and durations"),
       [...PERIODS].map(([since, [name]]) => chip(name, address("kinds", { ...filter, since }), since === filter.since)),
       filter.kind && chip(`${filter.kind} ✕`, address("kinds", { since: filter.since }), true)),
     ...sample ? figures(sample, filter.since) : [remark("Reading the history …")]);
@@ -45,7 +45,7 @@ function figures(sample, since) {
   if (refusal) return [warning(`The history could not be read: ${refusal}`)];
   if (gaps.some(({ cause }) => cause === "off")) return [remark("These figures need the task history, which is off.")];
   const ms = covered(sample, PERIODS.get(since)?.[1] ?? 0);
-  const rows = [...byKind(tasks)].sort(([one], [other]) => (one < other ? -1 : 1))
+  const rows = [...Map.groupBy(tasks, ({ kind }) => kind)].sort(([one], [other]) => (one < other ? -1 : 1))
     .map(([kind, own]) => row(kind, own, ms, since));
   return [
     table(FIELDS, rows, next ? "The search of the history ran out of time." : "No task finished in this period."),
@@ -70,16 +70,6 @@ function covered({ tasks, gaps, next, readAt }, period) {
   const begins = gaps.flatMap(({ from, until }) => (!from && until ? Date.parse(until) : []));
   const first = Math.min(Math.max(readAt - period, ...begins), ...ends);
   return Math.max(IDLE_MIN, Math.min(period, readAt - first));
-}
-
-/** @param {Ended[]} tasks */
-function byKind(tasks) {
-  /** @type {Map<string, Ended[]>} */
-  const groups = new Map();
-  for (const task of tasks) {
-    if (!groups.get(task.kind)?.push(task)) groups.set(task.kind, [task]);
-  }
-  return groups;
 }
 
 /** @param {string} kind @param {Ended[]} tasks @param {number} ms the time that they cover @param {string} since */

@@ -1,7 +1,7 @@
 // The parts that appear while the node knows no working master: the mark on every view, and the next steps.
 
 import { hasMoved, own, where } from "./api.js";
-import { h, prose } from "./dom.js";
+import { h, prose, small } from "./dom.js";
 import { counted } from "./words.js";
 
 /** @typedef {{node: string, label: string, role: string, state: string}} Member */
@@ -34,7 +34,7 @@ export function nextSteps({ status, members }) {
   const { alive, all, missing } = countVoters(status, members);
   if (status.master_is_fresh || !all || 2 * alive > all) return null;
   const step = (/** @type {string} */ title, /** @type {string} */ details) =>
-    h("li", {}, h("strong", {}, title), h("small", {}, prose(details)));
+    h("li", {}, h("strong", {}, title), small(prose(details)));
   const needed = Math.floor(all / 2) + 1;
   // Behind a proxy, the address of the node is not known.
   const node = hasMoved() || location.pathname === "/ui" ? ` --node ${location.protocol}//${where()}` : "";

@@ -1,6 +1,6 @@
 // The filters above a list of tasks. They are the parameters of its address.
 
-import { address, chip, field, h, namedLink } from "./dom.js";
+import { address, chip, field, flow, h, namedLink } from "./dom.js";
 
 /** @typedef {import("./listing.js").Filter} Filter */
 /** @typedef {import("./listing.js").Source} Source */
@@ -24,7 +24,7 @@ export const filterOf = (query, names) => Object.fromEntries(names.map((name) =>
 export function choices(view, filter, name, texts) {
   const chosen = filter[name] ?? "";
   const all = Object.hasOwn(texts, chosen) ? texts : { ...texts, [chosen]: chosen };
-  return h("div", { class: "row" },
+  return flow(
     Object.entries(all).map(([value, text]) => chip(text, address(view, { ...filter, [name]: value }), value === chosen)));
 }
 

@@ -1,7 +1,7 @@
 // The rows of a list of tasks: each has a command and an origin, and the children of a task are folded under it.
 
 import { Cached } from "./api.js";
-import { address, h, taskLink, warning } from "./dom.js";
+import { address, h, small, taskLink, warning } from "./dom.js";
 import { listing } from "./listing.js";
 import { call } from "./payload.js";
 import { commandLine, numbered } from "./words.js";
@@ -82,6 +82,6 @@ function work(task, { source, filter }) {
   const origin = task.parent && (task.is_child || source === "history") ? [" · child of ", only("parent")]
     : task.job ? [" · job ", only("job"), ` ${numbered(task)}`]
     : task.schedule && [" · schedule ", only("schedule")];
-  return [commandLine(commandOf(task)), h("small", {}, only("kind"), origin, task.key && ` · key ${task.key}`,
+  return [commandLine(commandOf(task)), small(only("kind"), origin, task.key && ` · key ${task.key}`,
     task.submitter && ` · by ${task.submitter}`)];
 }

@@ -1,7 +1,8 @@
-// The search field. It tries a task id, an idempotency key, a job, a schedule, a task type, and then part of a command.
+// The search field. It tries a task id, an idempotency key, a job, a schedule, a task type, a lock, and then a command.
 
-import { Cached, Refused, enc, fitsPath, may, read } from "./api.js";
+import { Cached, Refused, enc, may, read } from "./api.js";
 import { address, h, parameters, remark } from "./dom.js";
+import { PATHS } from "./rights.js";
 
 /** @type {Cached<[string, string] | null>} It is read once, although the search for a key may take many requests. */
 const other = new Cached(3000, 60_000);
@@ -21,19 +22,24 @@ export async function search({ query, redirect }) {
   else if (href) return redirect(href);
   return [h("h1", {}, text), h("section", {},
     remark(key?.next ? "Searching the history for this key …"
-      : "No key, job, schedule or task type matches. Searching commands requires the submitter role."),
+      : "No key, job, schedule, task type or lock matches. Searching commands requires the submitter role."),
     href && h("a", { href }, `Show ${meaning} instead`))];
 }
 
 /** Returns the name and the address of a view. @param {string} text @returns {Promise<[string, string] | null>} */
 async function otherMeaning(text) {
-  for (const noun of fitsPath(text) ? ["job", "schedule"] : []) {
+  for (const noun of ["job", "schedule"]) {
     if (await lookUp(`/v1/${noun}s/${enc(text)}`)) return [`the ${noun}`, `#/${noun}s/${enc(text)}`];
   }
+  // No route reads one task type, so the list begins shortly before this name.
   /** @type {{kinds: {kind: string}[]}} */
-  const { kinds } = await read("/v1/kinds?limit=500");
+  const { kinds } = await lookUp(`/v1/kinds?limit=1000&after=${enc(text.replace(/.$/su, ""))}`) ?? { kinds: [] };
   if (kinds.some(({ kind }) => kind === text) || await hasTask({ kind: text })) {
     return ["the tasks of this type", address("tasks", { kind: text })];
+  }
+  for (const [kind, path] of Object.entries(PATHS)) {
+    const right = await lookUp(`/v1/${path}/${enc(text)}`);
+    if (right?.revision) return [`the ${kind}`, address("rights", { kind, name: text })];
   }
   if (!may("submitter")) return null;
   const isUnfinished = await hasTask({ command: text, state: "pending,assigned" });

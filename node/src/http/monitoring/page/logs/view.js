@@ -5,7 +5,7 @@
 
 import { reason, waitAtMost } from "./api.js";
 import { marked, terminal } from "./colours.js";
-import { button, h, remark, show, warning } from "./dom.js";
+import { button, flow, h, remark, show, warning } from "./dom.js";
 import { joined, linesOf, textOf } from "./escapes.js";
 import { Log } from "./log.js";
 import { counted, number } from "./words.js";
@@ -126,7 +126,7 @@ class Viewer {
       start < end && this.#tools(),
       start < end && terminal("Output", this.#text()),
       hasAnswer ? remark(describe(this.log)) : !error && remark("Loading …"),
-      error && remark(error), this.#error && warning(this.#error),
+      error && remark(error),
     ]);
     const box = this.#element("pre");
     if (box && isAtEnd) box.scrollTop = box.scrollHeight;
@@ -148,7 +148,7 @@ class Viewer {
   #tools() {
     const count = this.#matches.length;
     const result = count ? `${number(this.#current + 1)} of ${number(count)}` : "no match";
-    return h("div", { class: "row" },
+    return flow(
       h("input", {
         type: "search", value: this.#query, placeholder: "Search the output", "aria-label": "Search the output",
         oninput: (/** @type {{target: HTMLInputElement}} */ { target }) => this.#search(target.value),
@@ -159,7 +159,7 @@ class Viewer {
       button("↑", () => this.jump(-1), "Previous match"), button("↓", () => this.jump(1), "Next match"),
       h("output", {}, this.#query && [result, this.log.start > 0 && ` in ${extent(this.log)}`]),
       this.log.canGrow && button("Load earlier output", () => this.#report(this.#loadEarlier())),
-      button("Download", () => this.#report(this.#download())));
+      button("Download", () => this.#report(this.#download())), this.#error && warning(this.#error));
   }
 
   /** Shows the error of an action, or removes that of an earlier one. @param {Promise<void>} action */
