@@ -110,6 +110,15 @@ class Examples(unittest.TestCase):
     def test_a_bit_without_a_name_does_not_become_a_new_member(self) -> None:
         old, new = enum.IntFlag("Mode", "READ"), enum.IntFlag("Mode", "READ DELETE")
         self.assertRaisesRegex(ValueError, "has no name", received, old(3), new)
+        self.assertRaisesRegex(ValueError, "has no name", received, old(7), enum.IntFlag("Mode", {"READ": 1, "ALL": 6}))
+
+    def test_a_flag_with_several_bits_keeps_its_name(self) -> None:
+        old = enum.IntFlag("Mode", {"READ": 3, "DELETE": 12, "ALL": 15})
+        new = enum.IntFlag("Mode", {"DELETE": 3, "READ": 12, "GRANT": 16, "ALL": 31})
+        assert received(old.READ, new) is new.READ
+        assert received(old.ALL, new) == new.READ | new.DELETE
+        overlapping = enum.IntFlag("Mode", {"ONE": 1, "LOW": 3, "MIDDLE": 6})
+        assert [received(overlapping(bits), overlapping) for bits in range(16)] == [*range(16)]
 
     def test_a_renamed_field_does_not_get_its_default(self) -> None:
         old = make_dataclass("Bill", [("total", int)], namespace={"__post_init__": lambda _: None})

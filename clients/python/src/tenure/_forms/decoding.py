@@ -16,6 +16,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 from enum import Enum, Flag
+from functools import reduce
+from operator import or_
 from typing import Any
 
 from . import arrays, frames, models
@@ -128,12 +130,11 @@ class _Decoder:
             return _member(cls, member)
         if not issubclass(cls, Flag):
             raise ValueError(f"the sender's `{cls.__name__}` is another kind of class")
-        value = 0
-        for bit in member:
-            # A number stands for the bits that have no name at the sender.
-            if isinstance(bit, int) and any(it.value & bit == it.value != 0 for it in cls):
-                raise ValueError(f"`{cls.__name__}` has a member for a bit that has no name in the sender's code")
-            value |= bit if isinstance(bit, int) else _member(cls, bit).value
+        named = reduce(or_, (_member(cls, part).value for part in member if not isinstance(part, int)), 0)
+        # A number stands for the bits that belong to no member in the sender's value.
+        value = reduce(or_, (part for part in member if isinstance(part, int)), named)
+        if any(it.value & value == it.value and it.value & ~named for it in cls.__members__.values()):
+            raise ValueError(f"`{cls.__name__}` has a member for a bit that has no name in the sender's code")
         return cls(value)
 
     def member_by_value(self, parts: Any) -> Any:

@@ -97,14 +97,16 @@ class Encoder:
         return form
 
     def member(self, member: Enum) -> Any:
-        """Return the form of a member: its name, or for a flag the names of its bits and the number of any others."""
+        """Return the form of a member: its name, or for a flag the names of its parts and the number of other bits."""
         cls = type(member)
         if isinstance(member, Flag):
-            # Leaves out aliases and combinations of flags. `n & (n - 1)` is zero if `n` has at most one bit set.
-            bits = {it.name: it.value for it in cls.__members__.values() if it.value & (it.value - 1) == 0}
-            names = sorted(str(name) for name, bit in bits.items() if bit & member.value)
-            rest = member.value & ~sum(bits.values())
-            return self.form("tenure:member", [sent_name(cls), [*names, rest] if rest else names])
+            names, rest = [], member.value
+            # The narrowest members come first, so that an alias or a combination of others is left out.
+            for it in sorted(cls.__members__.values(), key=lambda it: (bin(it.value).count("1"), it.name)):
+                if it.value & member.value == it.value and it.value & rest:
+                    names.append(str(it.name))
+                    rest &= ~it.value
+            return self.form("tenure:member", [sent_name(cls), sorted(names) + ([rest] if rest else [])])
         if cls.__members__.get(member.name) is not member:  # The enum has made it up in `_missing_`.
             return self.form("enum", [sent_name(cls), member.value])
         return {TAG: "tenure:member", "value": [sent_name(cls), member.name]}
