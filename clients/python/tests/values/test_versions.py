@@ -176,6 +176,14 @@ class Examples(unittest.TestCase):
         mixed = create_model("Alarm", pair=(tuple[HttpUrl, old], ...))
         self.assertRaisesRegex(TypeError, "would lose its names", dumps, mixed(pair=("https://a.example", old.HIGH)))
 
+    def test_a_model_that_stores_enum_values_gets_a_member_only_where_it_had_one(self) -> None:
+        fields: Any = {"status": (Status, Status.PAID), "all": (list[Status], [Status.PAID]), "other": (Any, None)}
+        order: Any = create_model("Order", __config__={"use_enum_values": True}, **fields)
+        assigned = order(status="paid")
+        assigned.status = Status.PAID
+        for value in (order(), order(status="paid", all=["paid"]), order(other=Status.PAID), assigned):
+            assert repr(received(value, order, Status)) == repr(value)
+
     def test_a_class_is_found_although_other_modules_have_the_last_name_of_its_own(self) -> None:
         output = dumps(Status.PAID).replace(__name__, "tasks")
         with mock.patch.dict(sys.modules, {"app.tasks": sys.modules[__name__], "other.tasks": json}):

@@ -22,7 +22,7 @@ from typing import Any
 
 from . import arrays, frames, models
 from .codecs import PLAIN, decoder_named, is_named_tuple
-from .instances import layout_of
+from .instances import Layout, layout_of
 from .names import exact_class, find_class
 from .released.attributes import Added, was_added
 from .values import TAG
@@ -79,6 +79,13 @@ class _Decoder:
             raise ValueError(f"the type `{name}` is not registered in this process; see tenure.register_type")
         return decode(self.value(data["value"]))
 
+    def field(self, layout: Layout, name: str, data: Any) -> Any:
+        """Decode a field, and fit it to its annotation."""
+        form = data[TAG] if type(data) is dict and data.keys() == _FORM else None
+        value = self.value(data["value"] if form == "tenure:members" else data)
+        # The releases up to 0.11.0 have written the form `enum` for a member, and never for its value.
+        return layout.received(name, value, keeps_members=form in ("tenure:members", "enum"))
+
     def strict(self, data: Any) -> Any:
         """Decode a value whose dataclasses certainly have nothing but fields in their forms."""
         return _Decoder(added=()).value(data)
@@ -94,9 +101,8 @@ class _Decoder:
         is_complete = sent.keys() >= layout.shapes.keys()
         attributes = {}
         for attribute, item in sent.items():
-            value = self.value(item)
             is_added = attribute not in layout.shapes and was_added(cls, attribute, self._added, is_complete)
-            attributes[attribute] = value if is_added else layout.received(attribute, value)
+            attributes[attribute] = self.value(item) if is_added else self.field(layout, attribute, item)
 
         # Fill in the fields that the sender lacks. If pydantic declares a field, it also supplies the default.
         for field in () if is_complete else dataclasses.fields(cls):
@@ -145,7 +151,7 @@ class _Decoder:
         name, data = parts
         cls = _class(name, is_named_tuple)
         layout = layout_of(cls)
-        fields = {key: layout.received(key, self.value(item)) for key, item in entries_of(data).items()}
+        fields = {key: self.field(layout, key, item) for key, item in entries_of(data).items()}
         fields = {**cls._field_defaults, **fields}
         if missing := [field for field in cls._fields if field not in fields]:
             raise ValueError(f"the field `{missing[0]}` of `{name}` is missing")
@@ -179,9 +185,9 @@ class _Decoder:
         data, layout = entries_of(state["fields"]), layout_of(cls)
         # Translate each sent name into this class's name for the field, which may have been renamed.
         local_name = models.field_names(cls, [*data, *texts])
-        fields = {local_name[name]: self.value(item) for name, item in data.items()}
-        fields |= models.parsed_fields(cls, {local_name[name]: text for name, text in texts.items()})
-        fields = {name: layout.received(name, value) for name, value in fields.items()}
+        fields = {local_name[name]: self.field(layout, local_name[name], item) for name, item in data.items()}
+        parsed = models.parsed_fields(cls, {local_name[name]: text for name, text in texts.items()})
+        fields |= {name: layout.received(name, value) for name, value in parsed.items()}
         given = {local_name.get(name, name) for name in state["set"]}
         return models.restored(cls, fields, given, self.value(state["private"]))
 

@@ -19,6 +19,16 @@ from .sets import plain_type, stable
 from .shapes import ANY, Reader
 
 
+class Members:
+    """The value of a field that holds enum members, although its class has pydantic's ``use_enum_values``.
+
+    pydantic replaces a member only when it validates one, which it does not for a default or an assignment.
+    """
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+
 class Layout:
     """The fields of a class, with the shapes of their annotations."""
 
@@ -45,27 +55,33 @@ class Layout:
         """Return the fields to encode. Raises :class:`TypeError` if one does not have its annotated type."""
         sent = dict(fields)
         for name, value in fields.items():
-            if name not in self.shapes or type(value) in self.shapes[name].unchanged:
+            if name not in self.shapes:
                 continue
             try:
-                # Such a model's enum values are sent as members, which have names.
-                sent[name] = annotated = self._annotated(name, value)
+                annotated = value if type(value) in self.shapes[name].unchanged else self._annotated(name, value)
             except ValueError as error:
                 raise TypeError(str(error)) from None
-            if annotated is not value and not (self._stores_enum_values and _with_enum_values(annotated) == value):
+            if annotated is value:
+                if self._stores_enum_values and _has_members(value):
+                    sent[name] = Members(value)
+            elif self._stores_enum_values and _with_enum_values(annotated) == value:
+                sent[name] = annotated  # The values travel as members, which have names.
+            else:
                 raise TypeError(f"{self._misfit(name)}, so it would arrive with another type")
         return sent
 
-    def received(self, name: str, value: Any) -> Any:
-        """Return a decoded field as annotated. Raises :class:`ValueError` if it does not fit."""
+    def received(self, name: str, value: Any, *, keeps_members: bool = False) -> Any:
+        """Return a decoded field as annotated. Raises :class:`ValueError` if it does not fit.
+
+        ``keeps_members`` is true for a field that was sent as :class:`Members`.
+        """
         if name not in self.shapes:
             if not self.allows_extra:
                 raise ValueError(f"`{self._name}` has no field `{name}`")
             return value
         if type(value) not in self.shapes[name].unchanged:
             value = self._annotated(name, value)
-        # pydantic does not validate a default, so that stays a member.
-        return _with_enum_values(value) if self._stores_enum_values and value is not self._defaults[name] else value
+        return _with_enum_values(value) if self._stores_enum_values and not keeps_members else value
 
     def _annotated(self, name: str, value: Any) -> Any:
         default = self._defaults[name]
@@ -88,6 +104,13 @@ class Layout:
 def layout_of(cls: type) -> Layout:
     """Return the layout of a dataclass, a named tuple or a model."""
     return Layout(cls)
+
+
+def _has_members(value: Any) -> bool:
+    """Return true if :func:`_with_enum_values` would replace anything."""
+    if plain_type(value) in (list, tuple, set, frozenset, dict):
+        return any(map(_has_members, value.items() if type(value) is dict else value))
+    return isinstance(value, Enum)
 
 
 def _with_enum_values(value: Any) -> Any:

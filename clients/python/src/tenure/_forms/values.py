@@ -20,7 +20,7 @@ from typing import Any
 from .._base.text import json_text
 from . import arrays, frames, models
 from .codecs import PLAIN, SCALARS, TEXT, Codec, as_builtin, check_same, codec_of, decoder_of, is_named_tuple
-from .instances import layout_of
+from .instances import Members, layout_of
 from .names import name_of, sent_name
 
 #: The key that marks a form.
@@ -154,7 +154,7 @@ class Encoder:
         return layout_of(cls).sent(fields)
 
     def _other(self, value: Any) -> Any:
-        """Return the JSON of a subclass of a built-in class, a number of numpy, a model, an array or a table."""
+        """Return the JSON of a subclass of a built-in class, a number of numpy, a model, an array and the like."""
         if isinstance(plain := as_builtin(value), SCALARS):
             return plain
         if isinstance(value, (list, tuple, dict)):
@@ -165,6 +165,8 @@ class Encoder:
             return self.value(base)
         if models.is_model(type(value)):
             return self.model(value)
+        if isinstance(value, Members):
+            return self.form("tenure:members", value.value)
         # `form_of` returns the tag and the parts of an array or a table, and `None` for any other value.
         if form := arrays.form_of(value) or frames.form_of(value):
             return self.form(*form)
