@@ -130,6 +130,33 @@ class FromPython(unittest.TestCase):
         self.assert_arrives(Folder, Folder(date.min, words=Counter("ab")))
         self.assert_arrives(pandas.Timestamp, pandas.Timestamp("2026-01-02"))
 
+    def test_an_annotated_subclass_with_attributes_is_refused(self):
+        def result(function, value):
+            return tenure.task(name="result")(function).delay(value).result()
+
+        subclasses = [(type("Page", (base,), {}), base()) for base in (list, dict, set, frozenset, tuple, str)]
+        for cls, content in (*subclasses, (type("Page", (list,), {"__slots__": ("number",)}), [1])):
+            page = cls(content)
+            assert type(called(taking(cls), page)) is cls
+            page.number = 2
+            self.assertRaisesRegex(TypeError, "lose its attributes", called, taking(cls), page)
+            self.assertRaisesRegex(TypeError, "lose its attributes", called, taking(list[Optional[cls]]), [page])
+            assert called(taking(Any), page) == content
+
+            def read(_, page=page):
+                return page
+
+            def in_step(_):
+                return tenure.current().step("read", read, 0)
+
+            read.__annotations__["return"] = cls
+            with tenure.testing.immediate():
+                for function in (read, in_step):
+                    self.assertRaisesRegex(tenure.TenureError, "lose its attributes", result, function, 0)
+        labelled = type("Labelled", (Point,), {})(1)
+        labelled.label = "a"
+        self.assertRaisesRegex(TypeError, "lose its attributes", dumps, labelled)
+
     @unittest.skipIf(sys.version_info < (3, 12), "needs the `type` statement")
     def test_an_alias_may_be_generic_and_recursive(self):
         names = {"__name__": __name__}

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._attempt.state import state_of
+from .._forms.annotations import check_returned
 from .._forms.fields import result_of
 from .._forms.values import dumps
 from ..errors import Fatal, Invalid, Mistake
@@ -29,6 +30,8 @@ def output_of(attempt: Attempt, result: Any) -> bytes:
     try:
         # An empty output stands for no result, as in Rust.
         output = b"" if result is None else dumps(result).encode()
+        function = state_of(attempt).assignment.function
+        check_returned(result, function and function.function)
     except Exception as error:
         raise _unsendable(attempt, f"the result cannot be sent: {error}") from error
     if len(output) > OUTPUT_MAX:

@@ -7,9 +7,11 @@ fail on the old value. An annotation that cannot be evaluated accepts every valu
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any
 
+from .codecs import PLAIN
 from .hints import evaluated
 from .shapes import Reader, Shape
 
@@ -34,11 +36,23 @@ def fitted(value: Any, wanted: Any) -> Any:
     """Return a value as this type. Plain JSON is converted. Raises :class:`ValueError` if it does not fit."""
     if wanted is Any or wanted is type(value):
         return value
+    return _shape_of(wanted)[0].restore(value)
+
+
+def check_returned(value: Any, function: object) -> None:
+    """Raise :class:`TypeError` if the readers of a function's value would rebuild a subclass without its attributes."""
+    if type(value) not in PLAIN:
+        shape, has_subclass = _shape_of(returned_by(function))
+        with suppress(ValueError):  # The readers notice and report a value that does not fit.
+            if has_subclass:
+                shape.restore(value, builds=False)
+
+
+def _shape_of(wanted: Any) -> tuple[Shape, bool]:
     try:
-        shape = _shape_of(wanted)
+        return _read(wanted)
     except TypeError:  # The metadata of `Annotated` may have no hash.
-        shape = Reader().shape_of(wanted, {})
-    return shape.restore(value)
+        return _read.__wrapped__(wanted)
 
 
 @lru_cache(maxsize=1024)
@@ -47,5 +61,7 @@ def _evaluated(annotation: str, module: str) -> Any:
 
 
 @lru_cache(maxsize=1024)
-def _shape_of(wanted: Any) -> Shape:
-    return Reader().shape_of(wanted, {})
+def _read(wanted: Any) -> tuple[Shape, bool]:
+    """Return the shape of a type, and true if it names a subclass that is sent as its base class."""
+    reader = Reader()
+    return reader.shape_of(wanted, {}), reader.has_subclass

@@ -8,6 +8,7 @@ from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from functools import cached_property
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple, TypeVar
 from uuid import UUID
@@ -66,6 +67,15 @@ def decoder_of(cls: type) -> Callable[[Any], Any] | None:
 def is_named_tuple(cls: type) -> bool:
     """Return true for the class of a named tuple."""
     return issubclass(cls, tuple) and hasattr(cls, "_fields")
+
+
+def attributes_in(value: object) -> dict[str, Any]:
+    """Return the attributes in the ``__dict__`` of a value, without those that Python adds or computes again."""
+    return {
+        name: item
+        for name, item in getattr(value, "__dict__", {}).items()
+        if name != "__orig_class__" and not isinstance(getattr(type(value), name, None), cached_property)
+    }
 
 
 def as_builtin(value: Any) -> Any:

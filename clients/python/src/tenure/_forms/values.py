@@ -14,12 +14,22 @@ import json
 from collections import deque
 from collections.abc import Iterable, Mapping
 from enum import Enum, Flag
-from functools import cached_property
 from typing import Any
 
 from .._base.text import json_text
 from . import arrays, frames, models
-from .codecs import PLAIN, SCALARS, TEXT, Codec, as_builtin, check_same, codec_of, decoder_of, is_named_tuple
+from .codecs import (
+    PLAIN,
+    SCALARS,
+    TEXT,
+    Codec,
+    as_builtin,
+    attributes_in,
+    check_same,
+    codec_of,
+    decoder_of,
+    is_named_tuple,
+)
 from .instances import Members, layout_of
 from .names import name_of, sent_name
 
@@ -112,6 +122,8 @@ class Encoder:
         return {TAG: "tenure:member", "value": [sent_name(cls), member.name]}
 
     def named_tuple(self, value: Any) -> Any:
+        if attributes_in(value):
+            raise TypeError(f"a `{type(value).__name__}` would lose its attributes; see tenure.register_type")
         return self.form("tenure:named-tuple", [sent_name(type(value)), self.fields(type(value), value._asdict())])
 
     def dataclass(self, value: Any) -> Any:
@@ -178,12 +190,8 @@ def attributes_of(value: Any) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the fields of a dataclass, and its other attributes, such as those from ``__post_init__``."""
     cls: Any = type(value)
     fields = {name: getattr(value, name) for name in layout_of(cls).shapes}
-    added = {
-        name: item
-        for name, item in getattr(value, "__dict__", {}).items()
-        if name not in fields and name != "__orig_class__" and not isinstance(getattr(cls, name, None), cached_property)
-    }
-    return fields, added
+    has_others = not getattr(value, "__dict__", {}).keys() <= fields.keys()
+    return fields, {name: it for name, it in attributes_in(value).items() if name not in fields} if has_others else {}
 
 
 def _class_without_names(value: Any) -> type | None:

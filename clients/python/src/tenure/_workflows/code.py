@@ -29,6 +29,7 @@ from typing import Any, Optional
 from .._attempt.state import state_of
 from .._attempt.steps import RunningStep
 from .._fork import ending_children
+from .._forms.annotations import check_returned
 from .._forms.arguments import Parameters
 from .._forms.fields import value_of
 from .._forms.values import dumps
@@ -86,7 +87,10 @@ class CodeRun:
         """Return the fields of the request that stores the outcome: the value or the error, effects and duration."""
         step = self.step
         took = {"took_ms": int((time.monotonic() - self._began) * 1000)}
-        result = {"output": _output_of(step.name, self._value)} if self.error is None else error_fields(self.error)
+        if self.error is None:
+            result = {"output": _output_of(step.name, self._value, self._code)}
+        else:
+            result = error_fields(self.error)
         # `sys.modules` is in the order of the imports, so the new modules are at its end.
         if len(sys.modules) > self._module_count:
             _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(result.values()))
@@ -173,12 +177,13 @@ def is_wrong_call(code: partial[Any], error: Exception) -> bool:
     return False
 
 
-def _output_of(name: str, value: Any) -> str:
+def _output_of(name: str, value: Any, code: Callable[[], Any]) -> str:
     """Return the value of a step as the JSON text to store. Raises :class:`Mistake` if it cannot be stored."""
     try:
         output = "" if value is None else dumps(value)
         # Decode the value once, to make sure that later attempts can read it.
         value_of(output.encode())
+        check_returned(value, code)
     except Exception as error:
         raise Mistake(f"the value of the step `{name}` cannot be stored: {error}") from error
     if (size := len(output.encode())) > VALUE_MAX:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from typing import Any, TypeVar
 
-from .._forms.annotations import fitted, returned_by
+from .._forms.annotations import check_returned, fitted, returned_by
 from .._forms.fields import decoded, value_of
 from .._forms.values import dumps
 from .._http.threads import Pool, in_own_thread
@@ -44,7 +44,7 @@ class Once:
         outcome = self._outcome_or_guard(wait, ttl)
         if isinstance(outcome, Guard):
             with outcome as guard:
-                outcome = _record_outcome(guard, work())
+                outcome = _record_outcome(guard, work(), work)
         result: T = _typed_outcome(outcome, work)
         return result
 
@@ -97,7 +97,7 @@ class AsyncOnce:
         if isinstance(outcome, Guard):
             async with AsyncGuard(outcome) as guard:
                 value = await guard.run(work())
-                outcome = await in_own_thread(lambda: _record_outcome(guard._guard, value))
+                outcome = await in_own_thread(lambda: _record_outcome(guard._guard, value, work))
         result: T = _typed_outcome(outcome, work)
         return result
 
@@ -114,8 +114,9 @@ class AsyncOnce:
         return await self._pool.call(self._once.forget)
 
 
-def _record_outcome(guard: Guard, value: object) -> bytes:
+def _record_outcome(guard: Guard, value: object, work: Callable[[], object]) -> bytes:
     outcome = dumps(value).encode()
+    check_returned(value, work)
     if len(outcome) > OUTCOME_MAX:
         message = f"the work was done, but its outcome has {len(outcome)} bytes, and only {OUTCOME_MAX} can be recorded"
         raise Invalid(message, code="invalid", hint="store the data elsewhere, and return a reference")

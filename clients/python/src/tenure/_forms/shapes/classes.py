@@ -9,16 +9,18 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
 from functools import partial
 from pathlib import Path, PurePath, PurePosixPath, PureWindowsPath
+from types import MemberDescriptorType
 from typing import Any
 from uuid import UUID
 
 from .. import models
-from ..codecs import PLAIN, as_builtin, codec_of, decoder_of
+from ..codecs import PLAIN, as_builtin, attributes_in, codec_of, decoder_of
 from ..names import name_of
 from .base import Misfit, Shape
 
@@ -89,19 +91,23 @@ class Subclass(Instance):
             if not decoder_of(self._cls) and self._cls.__module__ != "numpy":
                 codec = codec_of(self._cls)
                 sent = codec.decode(codec.encode(value)) if codec else self._bases[-1](value)
-                if not isinstance(sent, self._cls) and not self._can_rebuild(sent):
-                    raise ValueError(f"a `{self.name}` would arrive as its base class; see tenure.register_type")
+                if not isinstance(sent, self._cls):
+                    self._check_rebuilding(value, sent)
             return value
         if not isinstance(plain := as_builtin(value), self._bases):
             raise Misfit(value, self.name)
         return value if self._is_abstract else self._built(self._rebuilt, plain)
 
-    def _can_rebuild(self, plain: Any) -> bool:
+    def _check_rebuilding(self, value: Any, plain: Any) -> None:
         try:
-            self._rebuilt(plain)
+            rebuilt = self._rebuilt(plain)
         except Exception:
-            return False
-        return True
+            raise ValueError(f"a `{self.name}` would arrive as its base class; see tenure.register_type") from None
+        with suppress(Exception):  # Some attributes, such as arrays, cannot be compared.
+            if _state_of(rebuilt) == _state_of(value):
+                return
+        # The receiver could not notice this loss. So it is no `ValueError`, with which a result is stored all the same.
+        raise TypeError(f"a `{self.name}` would lose its attributes; see tenure.register_type")
 
     def _rebuilt(self, plain: Any) -> Any:
         value = self._cls(plain)
@@ -201,6 +207,13 @@ class Literals(Shape):
             if isinstance(it, Enum) and type(it.value) is type(plain) and it.value == plain:
                 return it
         raise Misfit(value, self.name)
+
+
+def _state_of(value: Any) -> dict[str, Any]:
+    """Return the attributes of a value, including its slots."""
+    declared = (item for cls in type(value).__mro__ if "__slots__" in vars(cls) for item in vars(cls).items())
+    slots = (name for name, it in declared if isinstance(it, MemberDescriptorType) and hasattr(value, name))
+    return {**attributes_in(value), **{name: getattr(value, name) for name in slots}}
 
 
 def _time_parser(cls: type) -> Callable[[str], Any]:

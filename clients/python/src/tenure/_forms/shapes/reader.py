@@ -39,6 +39,8 @@ class Reader:
         self._cache: dict[tuple[Any, int], tuple[Shape, Any]] = {}
         #: The classes that the annotations name, without those in the fields of models.
         self.classes: set[type] = set()
+        #: True if the annotations name a subclass that is sent as its base class.
+        self.has_subclass = False
 
     def shape_of(self, annotation: Any, scope: Scope) -> Shape:
         """Return the shape of an annotation."""
@@ -116,7 +118,10 @@ class Reader:
         if cls.__module__.partition(".")[0] in ("pydantic", "pydantic_core", "pydantic_extra_types"):
             return Validated(cls)
         base = _base_of(cls)
-        return Instance(cls) if base in (None, cls) else Subclass(cls, base)
+        if base in (None, cls):
+            return Instance(cls)
+        self.has_subclass = True
+        return Subclass(cls, base)
 
     def _fields(self, cls: type) -> dict[str, Shape]:
         return {name: self.shape_of(*field) for name, field in fields_of(cls).items()}
