@@ -178,8 +178,9 @@ class Values(unittest.TestCase):
             assert repr(loads(dumps(subclass(*args)))) == repr(base(*args))
 
     def test_a_text_imports_no_module_and_makes_no_other_object(self) -> None:
+        forms = ("dataclass", "enum", "tenure:dataclass", "tenure:member", "tenure:model", "tenure:named-tuple")
         for name in ("this:Zen", "subprocess:Popen", "os:system"):
-            for form in ("dataclass", "enum", "tenure:member", "tenure:model", "tenure:named-tuple"):
+            for form in forms:
                 with self.assertRaisesRegex(ValueError, "has not imported|another kind of class"):
                     loads(json.dumps({"$tenure": form, "value": [name, {}]}))
         assert "this" not in sys.modules

@@ -230,7 +230,8 @@ class StoredInputs(TestCase):
         self.assertRaisesRegex(ValueError, "`Span` differ", read, 2, ["end", "start"])
 
     def test_the_claims_tell_an_added_attribute_from_a_removed_field(self):
-        payload = b" %s   " % dumps(Plain(1)).replace('"count"', '"note": 2, "count"').encode()
+        form = {"$tenure": "dataclass", "value": [f"{__name__}:Plain", {"note": 2, "count": 1}]}
+        payload = b" %s   " % json.dumps(form).encode()
         assert decoded(lambda a: 0, payload, attributes=["Plain.note"])[0][0].note == 2
         self.assertRaisesRegex(ValueError, "no field `note`", decoded, lambda a: 0, payload)
 

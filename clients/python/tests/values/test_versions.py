@@ -120,11 +120,12 @@ class Examples(unittest.TestCase):
         overlapping = enum.IntFlag("Mode", {"ONE": 1, "LOW": 3, "MIDDLE": 6})
         assert [received(overlapping(bits), overlapping) for bits in range(16)] == [*range(16)]
 
-    def test_a_renamed_field_does_not_get_its_default(self) -> None:
+    def test_a_renamed_or_removed_field_is_not_ignored(self) -> None:
         old = make_dataclass("Bill", [("total", int)], namespace={"__post_init__": lambda _: None})
         new = make_dataclass("Bill", [("sum", int, 0)], namespace={"__post_init__": lambda _: None})
+        empty = make_dataclass("Bill", [], namespace={"__post_init__": lambda _: None})
         before, after = namedtuple("Row", "total"), namedtuple("Row", "sum", defaults=[0])
-        for value, cls in ((old(5), new), (before(5), after)):
+        for value, cls in ((old(5), new), (old(5), empty), (before(5), after)):
             self.assertRaisesRegex(ValueError, "no field `total`", received, value, cls)
             text = dumps(value).encode()
             with mock.patch.dict("tenure._forms.names._SENT", {name_of(cls): cls}):

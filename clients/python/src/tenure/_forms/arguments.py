@@ -27,11 +27,12 @@ from .decoding import entries_of, from_json
 from .expected import Expected, ExpectedArguments
 from .foreign import NO_ARGUMENTS, Arguments, readings_of
 from .hints import scope_of
-from .released.inputs import Header, Origin, check_claims, guarded
+from .released.inputs import CallEncoder, Header, Origin, check_claims
 from .shapes import ANY, NONE, Reader
-from .values import TAG, to_json
+from .values import TAG
 
 _TAG = TAG.encode()
+_ENCODER = CallEncoder()
 
 
 class Parameters:
@@ -65,8 +66,8 @@ class Parameters:
         if not kwargs and self._are_plain(args):  # The steps below would take much of the time of a short task.
             named = {name: args[index] for name, index in self._sorted_names if index < len(args)}
             return json_text({TAG: "call", "kwargs": named}) if named else NO_ARGUMENTS
-        call = {TAG: "call", **{key: to_json(part) for key, part in self.parts_of(args, kwargs).items() if part}}
-        return guarded(call)
+        parts = {key: _ENCODER.encode(part) for key, part in self.parts_of(args, kwargs).items() if part}
+        return json_text({TAG: "call", **parts})
 
     def parts_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Return the ``args``, ``names`` and ``kwargs`` of a call. Raises :class:`TypeError` if it does not fit."""

@@ -177,5 +177,5 @@ _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 
 #: The tags that do not belong to a single class. ``call`` is the tag for the arguments of a task.
 _RESERVED = {"call", "tuple", "dict", "dataclass", "enum", "namedtuple", *arrays.DECODERS, *frames.DECODERS}
-_RESERVED |= {f"tenure:{name}" for name in ("attributes", "member", "members", "model", "model-fields", "strict")}
-_RESERVED |= {"tenure:named-tuple"}
+_RESERVED |= {f"tenure:{name}" for name in ("dataclass", "guarded", "member", "members", "named-tuple")}
+_RESERVED |= {"tenure:model", "tenure:model-fields"}

@@ -1,7 +1,7 @@
 """Turns JSON back into the Python values that :mod:`.values` has encoded.
 
 A *form* is an object with the two keys ``TAG``, which names a type, and ``value``. For example, an ``Order(id=7)`` from
-the module ``shop`` arrives as ``{"$tenure": "dataclass", "value": ["shop:Order", {"id": 7}]}``.
+the module ``shop`` arrives as ``{"$tenure": "tenure:dataclass", "value": ["shop:Order", {"id": 7}]}``.
 
 This process may have another version of ``Order`` than the sender. A field that the sender lacks gets its default. A
 class, a member or a field that this process lacks makes the value invalid.
@@ -86,26 +86,28 @@ class _Decoder:
         # The releases up to 0.11.0 have written the form `enum` for a member, and never for its value.
         return layout.received(name, value, keeps_members=form in ("tenure:members", "enum"))
 
-    def strict(self, data: Any) -> Any:
-        """Decode a value whose dataclasses certainly have nothing but fields in their forms."""
-        return _Decoder(added=()).value(data)
-
-    def dataclass(self, parts: Any) -> Any:
+    def released_dataclass(self, parts: Any) -> Any:
+        """Decode the form of the releases up to 0.11.0, which has the fields and the other attributes together."""
         name, data = parts
         cls, sent = _class(name, dataclasses.is_dataclass), entries_of(data)
-        layout = layout_of(cls)
-        # In a dataclass of pydantic, a renamed field may have its old name as an alias.
-        if hasattr(cls, "__pydantic_fields__"):
-            local_name = models.field_names(cls, [*sent])
-            sent = {local_name[attribute]: item for attribute, item in sent.items()}
-        is_complete = sent.keys() >= layout.shapes.keys()
+        declared = layout_of(cls).shapes.keys()
+        is_complete = declared <= {*_local_names(cls, sent).values()}
+        added = {key: it for key, it in sent.items() if was_added(cls, key, self._added, is_complete)}
+        return self.dataclass([name, {key: it for key, it in sent.items() if key not in added}, added])
+
+    def dataclass(self, parts: Any) -> Any:
+        name, data, added = parts if len(parts) == 3 else (*parts, {})
+        cls = _class(name, dataclasses.is_dataclass)
+        layout, fields, added = layout_of(cls), entries_of(data), entries_of(added)
         attributes = {}
-        for attribute, item in sent.items():
-            is_added = attribute not in layout.shapes and was_added(cls, attribute, self._added, is_complete)
-            attributes[attribute] = self.value(item) if is_added else self.field(layout, attribute, item)
+        for key, local in _local_names(cls, {**fields, **added}).items():
+            # The class here may have made a field of an added attribute.
+            is_field = key in fields or local in layout.shapes
+            item = fields[key] if key in fields else added[key]
+            attributes[local] = self.field(layout, local, item) if is_field else self.value(item)
 
         # Fill in the fields that the sender lacks. If pydantic declares a field, it also supplies the default.
-        for field in () if is_complete else dataclasses.fields(cls):
+        for field in () if attributes.keys() >= layout.shapes.keys() else dataclasses.fields(cls):
             if field.name in attributes:
                 continue
             if models.declares(cls, field.name):
@@ -117,17 +119,6 @@ class _Decoder:
             else:
                 raise ValueError(f"the field `{field.name}` of `{name}` is missing")
         return _with_attributes(object.__new__(cls), attributes)
-
-    def attributes(self, parts: Any) -> Any:
-        """Decode a dataclass that has attributes besides its fields. Its class here may have made them fields."""
-        form, data = parts
-        if form[TAG] != "dataclass":
-            raise ValueError("only a dataclass can have further attributes")
-        (name, fields), added = form["value"], entries_of(data)
-        declared = layout_of(_class(name, dataclasses.is_dataclass)).shapes
-        fields = {**entries_of(fields), **{key: item for key, item in added.items() if key in declared}}
-        others = {key: self.value(item) for key, item in added.items() if key not in declared}
-        return _with_attributes(self.strict({**form, "value": [name, fields]}), others)
 
     def member(self, parts: Any) -> Any:
         name, member = parts
@@ -204,6 +195,11 @@ def _class(name: str, is_wanted: Callable[[type], bool]) -> Any:
     return found
 
 
+def _local_names(cls: type, sent: dict[str, Any]) -> dict[str, str]:
+    """Return the name in a dataclass for each sent one. With pydantic, an old name may be the alias of a field."""
+    return models.field_names(cls, [*sent]) if hasattr(cls, "__pydantic_fields__") else {key: key for key in sent}
+
+
 def _is_enum(cls: type) -> bool:
     return issubclass(cls, Enum)
 
@@ -235,15 +231,15 @@ _FORM = {TAG, "value"}
 
 #: The forms that hold a class of the application.
 _OF_CLASSES: dict[str, Callable[[_Decoder, Any], Any]] = {
-    "dataclass": _Decoder.dataclass,
+    "dataclass": _Decoder.released_dataclass,
     "enum": _Decoder.member_by_value,
     "namedtuple": _Decoder.named_tuple_by_position,
-    "tenure:attributes": _Decoder.attributes,
+    "tenure:dataclass": _Decoder.dataclass,
+    "tenure:guarded": _Decoder.value,
     "tenure:member": _Decoder.member,
     "tenure:model": _Decoder.model,
     "tenure:model-fields": _Decoder.split_model,
     "tenure:named-tuple": _Decoder.named_tuple,
-    "tenure:strict": _Decoder.strict,
 }
 
 _BUILT_IN: dict[str, Callable[[Any], Any]] = {"tuple": _tuple, "dict": dict, **arrays.DECODERS, **frames.DECODERS}

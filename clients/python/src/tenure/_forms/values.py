@@ -131,9 +131,8 @@ class Encoder:
         if isinstance(value, (BaseException, dict, list)):
             raise TypeError(f"the dataclass `{name_of(cls)}` derives from a built-in class; see tenure.register_type")
         fields, added = attributes_of(value)
-        form = self.form("dataclass", [sent_name(cls), self.fields(cls, fields)])
-        # These attributes are kept apart, so that the receiver can tell them from fields that its class lacks.
-        return {TAG: "tenure:attributes", "value": [form, self.value(added)]} if added else form
+        # The other attributes are kept apart, so that the receiver can tell them from fields that its class lacks.
+        return self.form("tenure:dataclass", [sent_name(cls), self.fields(cls, fields), *([added] if added else ())])
 
     def model(self, model: Any) -> Any:
         """Return the form of a model, in the first of the three encodings in :mod:`.models` that works."""

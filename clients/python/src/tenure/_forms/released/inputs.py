@@ -16,12 +16,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
-from ..._base.text import json_text
 from .. import models
 from ..codecs import is_named_tuple
 from ..instances import layout_of
 from ..names import imported_class
-from ..values import TAG
+from ..values import TAG, Encoder
 from .attributes import Added
 
 HEADER = "tenure-names"
@@ -136,22 +135,11 @@ def _is_as_claimed(cls: Any, claim: Mapping[str, Any]) -> bool:
     return all(name in members and members[name].value == value for name, value in claim["members"].items())
 
 
-def guarded(call: dict[str, Any]) -> str:
-    """Return the text of a call, with a form around each argument that holds a dataclass or a model.
+class CallEncoder(Encoder):
+    """Encodes arguments, with a further form around each model.
 
-    A worker of 0.11.0 would ignore a field that its class lacks. It does not know this form, so it pauses the task.
+    A worker of 0.11.0 would ignore a field that its model lacks. It does not know this form, so it pauses the task.
     """
 
-    def has_objects(text: str) -> bool:
-        return f'"{TAG}": "dataclass"' in text or f'"{TAG}": "tenure:model' in text
-
-    def guard(data: Any) -> Any:
-        return {TAG: "tenure:strict", "value": data}
-
-    if not has_objects(text := json_text(call)):
-        return text
-    if "args" in call:
-        call["args"] = [guard(it) if has_objects(json_text(it)) else it for it in call["args"]]
-    if "kwargs" in call and TAG not in call["kwargs"]:
-        call["kwargs"] = {key: guard(it) if has_objects(json_text(it)) else it for key, it in call["kwargs"].items()}
-    return json_text(call)
+    def model(self, model: Any) -> Any:
+        return {TAG: "tenure:guarded", "value": super().model(model)}
