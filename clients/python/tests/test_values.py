@@ -244,6 +244,11 @@ class Arguments(unittest.TestCase):
         assert self.arrives(lambda doc, user: 0, lambda user, doc: (doc, user), 42, 7) == (42, 7)
         assert self.arrives(lambda doc, width=1: 0, lambda doc, page=1, width=1: (page, width), 7, 640) == (1, 640)
 
+    def test_kwargs_do_not_swallow_a_renamed_parameter(self) -> None:
+        old, new = (lambda user, force=False, **more: 0), (lambda user, hard=False, **more: (hard, more))
+        self.assertRaisesRegex(ValueError, "has the parameter `force`", self.arrives, old, new, 1, True)
+        assert self.arrives(old, new, 1, hard=True, force_all=2) == (True, {"force_all": 2})
+
     def test_equal_calls_have_equal_inputs(self) -> None:
         write, swapped = Parameters(lambda b, a=0: 0).write, Parameters(lambda a, b: 0).write
         inputs = {write([1, 2], {}), write([1], {"a": 2}), write([], {"b": 1, "a": 2}), swapped([2, 1], {})}

@@ -8,6 +8,9 @@ Some arguments cannot be passed by name: those for ``*args`` and positional-only
 that may use them. They go into ``args``, and ``names`` then lists the function's positional parameters. A worker whose
 function has other ones refuses the call.
 
+If the function has ``**kwargs``, then ``declared`` lists the arguments that have parameters of their own. A worker that
+lacks one of these parameters refuses the call, instead of passing the argument to its ``**kwargs``.
+
 Any other input is plain JSON (:mod:`.foreign`), or was written by an earlier release (:mod:`.released`).
 """
 
@@ -56,6 +59,8 @@ class Parameters:
             "*" if it.kind is it.VAR_POSITIONAL else it.name for it in parameters if it.kind < it.KEYWORD_ONLY
         ]
         self._positional_only = sum(it.kind is it.POSITIONAL_ONLY for it in parameters)
+        self._keywords = {it.name for it in parameters if it.kind in (it.POSITIONAL_OR_KEYWORD, it.KEYWORD_ONLY)}
+        self._has_more_named = any(it.kind is it.VAR_KEYWORD for it in parameters)
         self._required = sum(it.default is it.empty for it in parameters)
 
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
@@ -70,7 +75,7 @@ class Parameters:
         return json_text({TAG: "call", **parts})
 
     def parts_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the ``args``, ``names`` and ``kwargs`` of a call. Raises :class:`TypeError` if it does not fit."""
+        """Return the parts of a call, such as ``args`` and ``kwargs``. Raises :class:`TypeError` if it does not fit."""
         self.check(args, kwargs)
         try:
             self.expected.fitted(args, kwargs)
@@ -86,7 +91,8 @@ class Parameters:
         # The arguments for `**kwargs` keep their order, which the function can see.
         declared = {name: it for name, it in kwargs.items() if name in self._signature.parameters}
         declared.update(zip(self.names[count:], args[count:]))
-        return {"args": [*args[:count]], "names": names, "kwargs": {**dict(sorted(declared.items())), **kwargs}}
+        parts = {"args": [*args[:count]], "names": names, "kwargs": {**dict(sorted(declared.items())), **kwargs}}
+        return {**parts, "declared": sorted(declared.keys() & self._keywords)} if self._has_more_named else parts
 
     def decode(self, payload: bytes, header: Header | None = None) -> Arguments:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
@@ -105,10 +111,9 @@ class Parameters:
         return self.received(args, kwargs, claims=origin.claims if origin else None)
 
     def received(
-        self, args: Sequence[Any], kwargs: Mapping[str, Any], names: Any = (), claims: Mapping[str, Any] | None = None
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Mapping[str, Any] | None = None
     ) -> Arguments:
         """Return the decoded parts of a call as annotated. Raises :class:`ValueError` if they do not fit."""
-        self._check_names(names)
         if claims:
             check_claims(claims, self.expected.classes)
         try:
@@ -133,6 +138,18 @@ class Parameters:
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`TypeError` if the function certainly cannot take this number of arguments, or these names."""
         self._bind(args, kwargs)
+
+    def check_names(self, parts: Mapping[str, Any]) -> None:
+        """Raise :class:`ValueError` if the parts of a call show that the caller's function has other parameters."""
+        names, declared = parts.get("names", []), parts.get("declared", [])
+        if not isinstance(names, list) or not isinstance(declared, list):
+            raise ValueError("`names` and `declared` must be lists")
+        if any(sent != own for sent, own in zip(names, self.names)):
+            theirs, ours = ", ".join(map(str, names)), ", ".join(self.names)
+            raise ValueError(f"the caller has passed arguments by position for ({theirs}), but here they are ({ours})")
+        of_decorator = self._decorator.parameters if self._decorator else ()
+        if missing := {*map(str, declared)}.difference(self._keywords, of_decorator):
+            raise ValueError(f"the caller's function has the parameter `{min(missing)}`, which this one lacks")
 
     def has_name(self, name: str, count: int = 0) -> bool:
         """Return true if the signatures show that this named argument fits after ``count`` positional ones."""
@@ -226,21 +243,13 @@ class Parameters:
         self._decorator.bind(*args, **kwargs)
         return None
 
-    def _check_names(self, names: Any) -> None:
-        """Raise :class:`ValueError` if the caller's function has other positional parameters."""
-        if not isinstance(names, (list, tuple)):
-            raise ValueError("`names` must be a list")
-        if any(sent != own for sent, own in zip(names, self.names)):
-            theirs, ours = ", ".join(map(str, names)), ", ".join(self.names)
-            raise ValueError(f"the caller has passed arguments by position for ({theirs}), but here they are ({ours})")
-
     def _passed(self, data: Any, payload: bytes, origin: Origin | None) -> Arguments:
         """Return the decoded arguments of an input, whose JSON is ``data``."""
         if isinstance(data, dict) and data.get(TAG) == "call":
             args, kwargs = data.get("args", []), data.get("kwargs", {})
             if not isinstance(args, list) or not isinstance(kwargs, dict):
                 raise ValueError("`args` must be a list, and `kwargs` an object")
-            self._check_names(data.get("names", ()))
+            self.check_names(data)
             kwargs = entries_of(kwargs)
             if origin and "names" not in data:
                 args, named = origin.split(dict(enumerate(args)), self.names)

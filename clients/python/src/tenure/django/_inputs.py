@@ -52,7 +52,9 @@ def with_arguments(task: Any, envelope: Envelope, args: Sequence[Any], kwargs: M
 def received_arguments(task: Any, envelope: Envelope) -> Arguments:
     """Return a copy of the arguments in an envelope, as annotated. Raises :class:`ValueError` if they do not fit."""
     args, kwargs = deepcopy((envelope["args"], envelope["kwargs"]))
-    return parameters_of(task).received(args, kwargs, envelope.get("names", ()), envelope.get("claims"))
+    parameters = parameters_of(task)
+    parameters.check_names(envelope)
+    return parameters.received(args, kwargs, envelope.get("claims"))
 
 
 def allowed(task: Any, value: Any) -> Any:

@@ -31,6 +31,8 @@ from ._interfaces import Interface, interface_of
 class _OptionalKeys(TypedDict, total=False):
     #: The function's positional parameters, if ``args`` has any arguments (see ``_forms/arguments.py``).
     names: list[str]
+    #: The arguments in ``kwargs`` that have parameters of their own, if the function has ``**kwargs``.
+    declared: list[str]
     #: The arguments in ``kwargs`` that the caller has passed by position, in their order.
     positional: list[str]
     #: The claims of release 0.11.0 (see ``_forms/released/inputs.py``).
