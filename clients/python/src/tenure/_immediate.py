@@ -22,6 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._calls.options import given
+from ._calls.results import read_result
 from ._calls.status import TaskStatus
 from ._submission.describe import describe
 from ._submission.functions import function_of
@@ -123,7 +124,7 @@ class FinishedTask(Task[T]):
         return TaskStatus({"history": [], **self._view})
 
     def result(self, timeout: float | None = None) -> T:
-        result: T = self._result_of(self._view)
+        result: T = read_result(self._function, self._view)
         return result
 
     async def result_async(self, timeout: float | None = None) -> T:

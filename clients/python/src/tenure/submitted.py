@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Generic
 from ._base.text import printable
 from ._calls.changes import Changes, changed_fields
 from ._calls.guesses import no_attribute
-from ._calls.results import read_result
 from ._calls.status import TaskStatus
 from ._ends import Ends, ReadFuture, check_kind
 from ._forms.fields import state_of
@@ -268,7 +267,7 @@ class Task(Generic[R_co]):
     def _result_of(self, view: Mapping[str, Any]) -> Any:
         """Return the result in a final status, without the envelope of a framework."""
         check_kind(view, self._of.kind if self._of else None)
-        return whole_result(self._http, view, Absences()) if report_of(view) else read_result(self._function, view)
+        return whole_result(self._http, view, Absences(), self._function)
 
     async def _result_off_loop(self, view: Mapping[str, Any]) -> Any:
         """Return the same as ``_result_of``, which may have to download the output of a command."""

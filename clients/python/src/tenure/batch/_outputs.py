@@ -75,7 +75,9 @@ def whole_result(
     http: Transport, view: Mapping[str, Any], absences: Absences, function: TaskFunction[Any, Any] | None = None
 ) -> Any:
     """Return the result of a finished task. A command's result is completed with the content of its files."""
-    result, report = read_result(function, view), report_of(view)
+    result = read_result(function, view)
+    if not (report := report_of(view)):
+        return result
     if report.get("stdout_file"):
         _load(result, view["id"], "stdout", pieces(http, view, "stdout", absences))
     if report.get("stderr_file"):
