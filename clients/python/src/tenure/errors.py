@@ -132,6 +132,9 @@ class Stopped(TenureError):
 # Stored failures name these classes by the module that exports them.
 Fatal.__module__ = Mistake.__module__ = Stopped.__module__ = "tenure.attempts"
 
+#: The beginning of the message with which a worker refuses an input. A deployment recognises the pause by it.
+_MISFIT = "the input does not fit"
+
 #: The class for each error code. Other codes give a plain `TenureError`.
 _CLASSES: Mapping[str, type[TenureError]] = {
     "no-quorum": Unavailable,

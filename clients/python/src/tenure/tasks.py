@@ -33,7 +33,7 @@ from ._forms.arguments import Parameters
 from ._forms.fields import check_options
 from ._forms.names import module_name
 from ._forms.released.inputs import Header
-from .errors import Fatal, NotJson
+from .errors import _MISFIT, Fatal, NotJson
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -225,7 +225,7 @@ class TaskFunction(Generic[P, R_co]):
                 # The message does not quote the input, because some clients may read failures but not inputs.
                 hint = """a string needs double quotes, as in '"world"' on the command line"""
                 raise NotJson(f"the input of `{self.kind}` must be JSON; {hint} ({error})") from None
-            raise Fatal(f"the input does not fit `{self.kind}`: {error}") from error
+            raise Fatal(f"{_MISFIT} `{self.kind}`: {error}") from error
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from coordination.shared import SharedCluster
 from waiting import LONG, until
 
 import tenure
-from tenure._deployment.obsolete_runs import ObsoleteRuns, _has_never_begun
+from tenure._deployment.obsolete_runs import ObsoleteRuns, _is_safe_to_cancel
 from tenure._testing.cluster import running
 
 
@@ -43,6 +43,11 @@ def escalate_after(after): ...
 @tenure.task(retries=1, backoff=3600)
 def break_down():
     raise OSError
+
+
+@tenure.task(pause_on=OSError)
+def half_done():
+    raise OSError("the disk is full")
 
 
 def declared(app, *names, cron="0 2 1 1 *"):
@@ -252,6 +257,14 @@ class ScheduleSets(SharedCluster):
             run.resume()
             assert run.result(LONG) == 1
 
+    def test_a_run_that_has_paused_inside_its_function_is_kept(self):
+        self.client.schedule("half", half_done, cron="0 2 1 1 *")
+        run = self.client.schedules.run("half")
+        with running(tenure.Worker([half_done])):
+            until(lambda: run.status().pause)
+        self.deploy(PROGRAM.format("half"), "--adopt")
+        self.assert_kept(run, PROGRAM.format("half"))
+
     def test_a_run_that_waits_for_its_retry_is_kept(self):
         self.client.schedule("flow", break_down, cron="0 2 1 1 *")
         run = self.client.schedules.run("flow")
@@ -261,20 +274,21 @@ class ScheduleSets(SharedCluster):
         assert "blocks the schedule" in self.assert_kept(run, PROGRAM.format("flow"))
         assert "blocks" not in self.assert_kept(run, PROGRAM.format("other"))
 
-    def test_only_pauses_without_steps_count_as_no_work(self):
+    def test_only_refusals_of_the_input_count_as_no_work(self):
         assigned, refusal = {"event": "assigned"}, {"step": "", "why": "the input does not fit `f`: …"}
         run = {"state": "pending", "attempts": 2, "history": [assigned] * 2, "pause": refusal}
-        assert _has_never_begun(run)
+        assert _is_safe_to_cancel(run)
         for change in (
             {"state": "assigned"},
             {"pause": None},
+            {"pause": {"step": "", "why": "the disk is full"}},
             {"step_count": 1},
             {"restarts": 1},
             {"history": [assigned, {"event": "failed"}, assigned]},
             {"history": [assigned, {"event": "released"}, assigned]},
             {"attempts": 3},  # The history has lost its first events.
         ):
-            assert not _has_never_begun({**run, **change}), change
+            assert not _is_safe_to_cancel({**run, **change}), change
 
     def test_mistakes_are_refused_at_the_declaration(self):
         add = declared("shop", "a").add

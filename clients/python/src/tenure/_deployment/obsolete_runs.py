@@ -13,9 +13,9 @@ repeated.
 Invariants:
 
 * No other run is cancelled, even if the schedule has been removed or has other arguments.
-* An obsolete run is cancelled only if it has had no attempt, or has done nothing but pause without a step. A
-  cancellation undoes steps, and the list of workers does not prove that no old worker will continue the run. So the
-  operator decides about any other obsolete run, and gets a warning with the command that cancels it.
+* An obsolete run is cancelled only if it has had no attempt, or if a worker has refused its input and its record
+  shows no work. A cancellation undoes steps, and the list of workers does not prove that no old worker will continue
+  the run. So the operator decides about any other obsolete run, and gets a warning with the command that cancels it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from .._calls.project import Project
 from .._forms.fields import decoded
 from .._forms.released.inputs import header_in
 from .._http import Transport
-from ..errors import Fatal, TenureError
+from ..errors import _MISFIT, Fatal, TenureError
 from ..tasks import MARKED, TaskFunction
 
 #: A JSON object of the HTTP API, such as a task or a schedule.
@@ -60,7 +60,7 @@ class ObsoleteRuns:
                 # The run is read again, because `_is_obsolete` may have taken long to import a whole project, and an
                 # old worker may have taken the run meanwhile.
                 run = self._read_after_refusal(id)
-                if _has_never_begun(run) and (dry_run or self._cancel(run)):
+                if _is_safe_to_cancel(run) and (dry_run or self._cancel(run)):
                     yield id
                 elif not run["is_final"]:
                     self._warn_about(id)
@@ -150,9 +150,11 @@ def _functions_of(kind: str) -> list[TaskFunction[Any, Any]]:
     return [function._as_defined() for function in list(MARKED.values()) if function.kind == kind]
 
 
-def _has_never_begun(run: View) -> bool:
-    """Return true if a run is waiting, and each of its attempts has paused it without storing a step."""
-    return run["state"] == "pending" and (not run["attempts"] or bool(run.get("pause") and _has_no_trace_of_work(run)))
+def _is_safe_to_cancel(run: View) -> bool:
+    """Return true if a run is waiting, and has had no attempt, or has paused at a refused input without work."""
+    # A run that has paused for another cause, such as `pause_on`, has called its function, and may have done some work.
+    is_refused = run.get("pause") and run["pause"]["why"].startswith(_MISFIT)
+    return run["state"] == "pending" and (not run["attempts"] or bool(is_refused and _has_no_trace_of_work(run)))
 
 
 def _has_no_trace_of_work(run: View) -> bool:

@@ -44,7 +44,7 @@ from .._base.decorators import is_same_code
 from .._calls.results import output_of
 from .._submission.foreign import Adapted
 from ..attempts import Attempt, Settling, current
-from ..errors import Fatal, Mistake
+from ..errors import _MISFIT, Fatal, Mistake
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
 from ._inputs import Inputs, allowed, received_arguments, with_arguments
@@ -226,7 +226,7 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
     try:
         return envelope, received_arguments(task, envelope)
     except ValueError as cause:
-        error = Fatal(f"the input does not fit `{task.module_path}`: {cause}")
+        error = Fatal(f"{_MISFIT} `{task.module_path}`: {cause}")
         # This raises `Suspended` if the task may pause until a worker with matching code comes.
         pause_for_input(attempt, error, is_from_code=True)
         raise error from None
