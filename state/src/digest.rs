@@ -246,6 +246,8 @@ pub enum Tag {
     Handovers,
     /// The report of a process with other settings for a kind of sharded actor.
     Mismatch,
+    /// The cordon of a member of a set of shards.
+    Cordon,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -64,7 +64,7 @@ use super::keys::Attributes;
 use super::migration::OldScheduleRecord;
 use super::nodes::NodeRun;
 use super::nodes::defaults::KindDefaults;
-use super::rights::shards::{Handovers, LaterTokens, Mismatch, Revocations};
+use super::rights::shards::{Cordon, Handovers, LaterTokens, Mismatch, Revocations};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::archive::ArchiveItem;
 use super::tasks::features::jobs::JobItem;
@@ -363,6 +363,8 @@ pub enum Item {
     Handovers(SetId, Handovers),
     /// The last report of other settings for a kind of sharded actor, since version 12. Its set comes before.
     Mismatch(SetId, Mismatch),
+    /// The cordon of a member of a set of shards, since version 12. Its set comes before.
+    Cordon(SetId, SessionId, Cordon),
 }
 
 /// A record that is about to be written to an image.
@@ -586,6 +588,7 @@ impl ImageRestorer {
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
             Item::Handovers(id, grants) => state.rights.shards.restore_handovers(&id, grants),
             Item::Mismatch(id, report) => state.rights.shards.restore_mismatch(&id, report),
+            Item::Cordon(id, session, cordon) => state.rights.shards.restore_cordon(id, session, cordon),
             Item::LaterTokens(id, grant, tokens) => state.rights.shards.restore_later_tokens(id, grant, tokens),
             Item::Epoch(start) => state.version >= Version::V12 && state.epochs.restore(start),
             Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),

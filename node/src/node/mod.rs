@@ -337,6 +337,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
     let began = std::time::Instant::now();
     let time_left = || drain.saturating_sub(began.elapsed());
     node_runtime.announce_shutdown();
+    hosts.cordon();
     // `joining` is `None` if the node hosts no actors.
     if hosts.joining().is_some() {
         // The actors must stop within `drain`, because voters that shut down together with this node stay no longer.

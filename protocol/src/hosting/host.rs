@@ -25,6 +25,8 @@
 //!
 //! A singleton is started when this host gets its grant, and stopped before the grant is released. Each of its batches
 //! is announced, because the announcement also takes the messages out of the mailbox. It reports only its replies.
+//! A host that gets the grant after its cordon is the last resort in a full stop. It starts the singleton only if a
+//! message arrives, which may come from a task that is still running.
 //!
 //! # Giving a shard back
 //!
@@ -66,6 +68,8 @@ pub struct ActorHost {
     /// The version of the application's actor code on this host.
     code_version: u32,
     membership: HostMembership,
+    /// The revision of this member's cordon, if it has one.
+    cordon: Option<Revision>,
     /// The grants that the cluster has last reported, from which the changes of the next response are computed.
     seen: Grants,
     /// The grants that have not ended, with this host's progress in releasing them.
@@ -117,6 +121,8 @@ struct HostedGrant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum GrantStage {
+    /// The singleton starts when its first batch arrives.
+    Dormant,
     /// New batches may begin.
     Working,
     /// The last batches are in progress.
@@ -146,6 +152,7 @@ impl ActorHost {
             session,
             code_version: version,
             membership: HostMembership::Member,
+            cordon: None,
             seen: Grants::default(),
             grants: BTreeMap::new(),
             batches: BTreeMap::new(),
@@ -174,6 +181,7 @@ impl ActorHost {
             HostInput::Left => self.membership = HostMembership::Left,
             HostInput::Draining if self.membership == HostMembership::Left => {}
             HostInput::Draining => self.membership = HostMembership::Draining,
+            HostInput::Cordoned(revision) => self.cordon = Some(revision),
             HostInput::Started(fence) => {
                 self.starting.take_if(|starting| *starting == fence);
                 // A batch that arrived while the singleton was starting has not been announced yet.
@@ -232,18 +240,22 @@ impl ActorHost {
     fn on_grant(&mut self, event: GrantEvent) {
         match event {
             GrantEvent::Granted(grant) => {
-                // A grant that arrives already revoked has no work to stop, so it only needs its release.
-                let stage = if grant.is_revoked { GrantStage::Stopped } else { GrantStage::Working };
+                let stage = match (grant.is_revoked, self.is_singleton()) {
+                    // A grant that arrives already revoked has no work to stop, so it only needs its release.
+                    (true, _) => GrantStage::Stopped,
+                    (false, true) => GrantStage::Dormant,
+                    (false, false) => GrantStage::Working,
+                };
                 self.grants.insert(grant.fence, HostedGrant { newest: Revision(0), stage });
-                if self.is_singleton() && stage == GrantStage::Working {
-                    self.starting = Some(grant.fence);
-                    self.orders.push_back(HostOrder::Start(grant.fence));
+                if stage == GrantStage::Dormant && self.cordon.is_none_or(|cordon| grant.fence <= Fence::from(cordon)) {
+                    self.start_singleton(grant.fence);
                 }
             }
             GrantEvent::Revoked(grant) => {
-                if let Some(HostedGrant { stage: stage @ GrantStage::Working, .. }) = self.grants.get_mut(&grant.fence)
-                {
-                    *stage = GrantStage::Revoked;
+                match self.grants.get_mut(&grant.fence).map(|grant| &mut grant.stage) {
+                    Some(stage @ GrantStage::Working) => *stage = GrantStage::Revoked,
+                    Some(stage @ GrantStage::Dormant) => *stage = GrantStage::Stopped,
+                    _ => {}
                 }
                 self.drop_waiting_suspects(grant.fence);
             }
@@ -257,6 +269,12 @@ impl ActorHost {
         }
     }
 
+    fn start_singleton(&mut self, fence: Fence) {
+        self.grants.entry(fence).and_modify(|grant| grant.stage = GrantStage::Working);
+        self.starting = Some(fence);
+        self.orders.push_back(HostOrder::Start(fence));
+    }
+
     /// Drops the batches of a singleton that is stopping or has stopped, and moves its grant to `stage`.
     fn on_end(&mut self, fence: Fence, stage: GrantStage) {
         self.batches.retain(|(of, _), _| *of != fence);
@@ -267,6 +285,9 @@ impl ActorHost {
     fn on_batch(&mut self, batch: MessageBatch) {
         let Some(grant) = self.grants.get_mut(&batch.fence).filter(|grant| batch.stamp > grant.newest) else { return };
         grant.newest = batch.stamp;
+        if grant.stage == GrantStage::Dormant {
+            self.start_singleton(batch.fence);
+        }
         match self.busy.get_mut(&batch.key) {
             Some(next) if !is_on(Bug::OverlapsTurns) => *next = Some(batch),
             _ => self.begin(batch),

@@ -19,6 +19,8 @@ pub enum HostInput {
     Left,
     /// The cluster has accepted the drain of this member.
     Draining,
+    /// The cluster has cordoned this member at this revision, because its node is shutting down.
+    Cordoned(Revision),
     /// The singleton with this fence has started. No message is taken before that, so a failed start loses none.
     Started(Fence),
     /// The singleton can handle this many messages soon. The host takes no more than that from the mailbox, because

@@ -198,6 +198,8 @@ deliberate_bugs! {
     GrantsRevokedShards,
     /// Gives the larger shares to the members that have the fewest shards (H2).
     MovesShardsInVain,
+    /// Gives a cordoned member its full share of the shards (H2).
+    IgnoresCordons,
     /// Accepts the report of a former host (H3).
     CommitsWithoutFence,
     /// Applies a repeated report of a host to the next messages (H4).

@@ -93,6 +93,7 @@ impl Operation {
             | Self::Actors(ActorOperation { action: ActorAction::RemoveEdition { .. }, .. }) => Version::V12,
             Self::Shards(ShardOperation { action: ShardAction::HandOver(_), .. }) => Version::V12,
             Self::Actors(ActorOperation { action: ActorAction::NoteMismatch(_), .. }) => Version::V12,
+            Self::Shards(crate::ShardOperation { action: crate::ShardAction::Cordon, .. }) => Version::V12,
             Self::Job(_, action) => action.since(),
             Self::Schedule(
                 ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },

@@ -642,6 +642,7 @@ impl Rights {
                 (_, ImagePart::Handovers(id, grants)) => fresh.shards.restore_handovers(&id, grants),
                 (_, ImagePart::Mismatch(id, report)) => fresh.shards.restore_mismatch(&id, report),
                 (_, ImagePart::LaterTokens(id, grant, tokens)) => fresh.shards.restore_later_tokens(id, grant, tokens),
+                (_, ImagePart::Cordon(id, session, cordon)) => fresh.shards.restore_cordon(id, session, cordon),
                 (Some(right), ImagePart::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
                 (_, other) => panic!("no part of a right: {other:?}"),
             };

@@ -18,14 +18,16 @@
 //!
 //! # Shutting down
 //!
-//! The node calls two methods of `ActorHosts`. In `quiesce`, the actors finish the work that they have, and the
-//! singletons stop. In `drain`, the node gives up its shards. Both talk to each hosting task through a `HostLifecycle`
-//! (`signals`). Its cancellation tokens serve as one-time signals, and cancel nothing: `joined.cancel()` announces that
-//! the node has joined, and `joined.cancelled()` waits for that announcement. The usual order is:
+//! The node calls three methods of `ActorHosts`. After `cordon`, it takes no further shards. In `quiesce`, the actors
+//! finish the work that they have, and the singletons stop. In `drain`, the node gives up its shards. All three talk to
+//! each hosting task through a `HostLifecycle` (`signals`). Its cancellation tokens serve as one-time signals, and
+//! cancel nothing: `joined.cancel()` announces that the node has joined, and `joined.cancelled()` waits for that
+//! announcement. The usual order is:
 //!
 //! | signal | sender | meaning |
 //! |---|---|---|
 //! | `joined` | the hosting task | it has joined the set of hosts, or was refused |
+//! | `cordoned` | the node | the hosting task must take no further shards |
 //! | `quiescing` | the node | sharded actors must finish their work |
 //! | `leaving` | the node | the hosting task must hand its shards over |
 //! | `left` | the hosting task | the node may exit without the cluster counting a running turn as a crash |
@@ -153,6 +155,8 @@ pub(super) struct HostLifecycle {
     joined: CancellationToken,
     /// The reason why the node has never hosted the kind, while that reason is a quota.
     quota_refusal: Mutex<Option<String>>,
+    /// The node has begun to shut down. It keeps its shards for its tasks, but takes no further ones.
+    cordoned: CancellationToken,
     /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has *quiesced*, which
     /// means that the work of its actors has come to an end.
     pub(super) quiescing: watch::Sender<bool>,
@@ -209,6 +213,11 @@ impl ActorHosts {
     #[must_use]
     pub fn joining(&self) -> Option<Joining> {
         (!self.kinds.is_empty()).then(|| Joining(self.kinds.clone()))
+    }
+
+    /// Asks the cluster to give this node no further shards or singletons. Its actors keep running.
+    pub fn cordon(&self) {
+        self.kinds.iter().for_each(|kind| kind.cordoned.cancel());
     }
 
     /// Lets the actors finish their work before the node gives up any shard. Cancellation safe.
@@ -458,6 +467,8 @@ impl Hosted {
                 .map(|()| session_to_drain.tell(HostInput::Draining))
         });
 
+        futures.spawn(host_session.clone().cordon_at_shutdown().map(Ok));
+
         // When the session is lost, end the host with an error.
         let no_quorum = host_session.signals.no_quorum.clone();
         futures.spawn(async move {
@@ -470,7 +481,7 @@ impl Hosted {
             Err(Error::SessionExpired { maybe_applied: false })
         });
 
-        // Host the actors. An error of one of the two futures above ends this, too.
+        // Host the actors. An error of one of the futures above ends this, too.
         let why = match &self.driver {
             SessionDriver::Log(runner) => {
                 let host = ActorHost::new(self.kind.clone(), host_session.session.id(), self.version);
@@ -513,6 +524,17 @@ impl HostSession {
             Ok(token) => Ok(Some(token.into())),
             Err(Error::NotFound) => Ok(None),
             Err(why) => Err(why),
+        }
+    }
+
+    /// Cordons this session when the node begins to shut down. A refusal changes nothing: the session has left the set,
+    /// or the cluster has not reached version 12.
+    async fn cordon_at_shutdown(self) {
+        self.signals.cordoned.cancelled().await;
+        let operation =
+            ShardOperation { set: self.kind.clone(), session: self.session.id(), action: ShardAction::Cordon };
+        if let Ok(revision) = self.request(CallWork::Write(Operation::Shards(operation))).await {
+            self.tell(HostInput::Cordoned(revision));
         }
     }
 

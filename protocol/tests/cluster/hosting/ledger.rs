@@ -54,7 +54,9 @@ impl Ledger {
         }
         let mut change = None;
         match command {
-            Command::Client { operation: Operation::Shards(operation), .. } if *answer == Answer::Ok => {
+            Command::Client { operation: Operation::Shards(operation), .. }
+                if matches!(answer, Answer::Ok | Answer::Written(_)) =>
+            {
                 change = Some(operation.clone());
             }
             Command::Client { operation: Operation::Actors(operation), .. } => {

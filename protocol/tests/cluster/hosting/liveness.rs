@@ -53,8 +53,12 @@ impl World {
         let set = shard_set(&self.check.oracle.state, purpose);
         let idle = set.grants().filter(|(holder, grant)| {
             let member = self.hosting.members.values().find(|member| member.session == holder.session);
-            let is_served =
-                member.is_some_and(|it| purpose == SetPurpose::Actors || it.working.contains_key(&grant.fence));
+            // A cordoned member starts the singleton only for a message, and a mailbox has its own kind of stall.
+            let is_served = member.is_some_and(|it| {
+                purpose == SetPurpose::Actors
+                    || (purpose == SetPurpose::Singleton && it.is_cordoned)
+                    || it.working.contains_key(&grant.fence)
+            });
             grant.is_revoked || !is_served
         });
         let lacks_grants = !set.members.is_empty() && set.grants().count() != set.count as usize;

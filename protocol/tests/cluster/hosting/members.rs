@@ -13,6 +13,7 @@ use protocol::state::{
     self, About, ActorOperation, ActorQuery, Answer, ClientEnd, Holding, OpenSession, Operation, Query, SetPurpose,
     ShardAction, ShardAnswer, ShardOperation, ShardQuery,
 };
+use protocol::version::Version;
 use protocol::{Fence, Incarnation, SessionId};
 
 use super::bank::{NEW_CODE, OLD_CODE};
@@ -41,6 +42,8 @@ pub struct Member {
     pub version: u32,
     /// The accounts whose turns run.
     pub running: BTreeSet<Arc<str>>,
+    /// True if it has asked for a cordon, as a node does when it begins to shut down.
+    pub is_cordoned: bool,
     stage: Stage,
 }
 
@@ -65,7 +68,12 @@ impl World {
                 }
                 Some(id) if is_removed => self.end_member(id),
                 Some(id) if matches!(self.member(id).stage, Stage::Opening | Stage::Joining) => {}
-                Some(id) if is_leaving || self.by_chance(20) => self.change_membership(id, ShardAction::Drain),
+                Some(id) if self.member(id).is_cordoned && self.by_chance(800) => {}
+                Some(id) if is_leaving || self.member(id).is_cordoned => self.change_membership(id, ShardAction::Drain),
+                Some(id) if self.by_chance(20) => {
+                    let has_cordons = self.check.oracle.version() >= Version::V12;
+                    self.change_membership(id, if has_cordons { ShardAction::Cordon } else { ShardAction::Drain });
+                }
                 // The deployment is completed, because messages may wait for the new code.
                 Some(id) if self.is_calm && purpose == SetPurpose::Actors && self.member(id).version == OLD_CODE => {
                     self.change_membership(id, ShardAction::Drain)
@@ -105,12 +113,24 @@ impl World {
         let ttl = Duration::from_secs(if self.by_chance(300) { 2 } else { 6 });
         let (session, working, stage) = (SessionId(0), BTreeMap::new(), Stage::Opening);
         let (busy_until, running) = (0, BTreeSet::new());
-        let member = Member { at, purpose, session, working, stop_takes, busy_until, version, running, stage };
+        let member = Member {
+            at,
+            purpose,
+            session,
+            working,
+            stop_takes,
+            busy_until,
+            version,
+            running,
+            is_cordoned: false,
+            stage,
+        };
         self.hosting.members.insert(id, member);
         self.request(at, Purpose::Member(id), CallWork::Keep(OpenSession { ttl, about }));
     }
 
     pub(super) fn change_membership(&mut self, id: MemberId, action: ShardAction) {
+        self.member(id).is_cordoned |= action == ShardAction::Cordon;
         let Member { at, purpose, session, .. } = *self.member(id);
         let operation = ShardOperation { set: set_of(purpose), session, action };
         self.request(at, Purpose::Member(id), CallWork::Write(Operation::Shards(operation)));
@@ -152,6 +172,7 @@ impl World {
                 self.drive(id, []);
             }
             (_, Answer::Ok) => {}
+            (_, Answer::Written(cordon)) => self.drive(id, [HostInput::Cordoned(cordon)]),
             (_, Answer::Shards(ShardAnswer::Holding(Some(holding)))) => self.on_holding(id, &holding),
             (_, mail @ Answer::Actors(_)) => {
                 let mail = Option::try_from(mail).expect("a member asks only for mail");

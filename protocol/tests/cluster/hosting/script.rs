@@ -6,6 +6,7 @@
 //! | command | meaning |
 //! |---|---|
 //! | `at x join SET`, `at x drain SET` | joins or drains; work takes a second to stop |
+//! | `at x cordon SET` | takes no further shards |
 //! | `at x join bank new` | joins with the new version of the code |
 //! | `at x remove KEY`, `at x replay` | removes an account; replays all dead letters |
 //! | `at x upset SET` | see [`World::upset`] |
@@ -36,6 +37,7 @@ impl World {
                 self.repair(at, ActorAction::RetryDead(ids));
             }
             ["drain", set] => self.change_membership(member(set), ShardAction::Drain),
+            ["cordon", set] => self.change_membership(member(set), ShardAction::Cordon),
             ["upset", set] => self.upset(member(set)),
             [verb @ ("call" | "send"), key, ref messages @ ..] => {
                 let actor = if key == "singleton" { singleton() } else { account(key) };

@@ -5,13 +5,15 @@
 //! the shard or handed it over (see `handovers`), or its session has ended, the next member gets it.
 //!
 //! A member's *share* is the number of shards that it should hold. Draining members get no shards. Of the others, only
-//! those with the newest version of the application's code are *eligible* for shards.
+//! those with the newest version of the application's code are *eligible* for shards. A cordoned member keeps the shards
+//! that it had, and has a part of the others only if all eligible members are cordoned (see `cordons`).
 //!
 //! # Invariants
 //!
 //! * A shard has at most one grant that is not handed over (H1 in `docs/internals/rules.md`). A revocation is never
 //!   taken back.
-//! * When all revoked shards are released, the shares of the eligible members differ by at most one (H2).
+//! * When all revoked shards are released, the shares of the eligible members differ by at most one, apart from the
+//!   shards that cordoned members keep (H2).
 //! * A grant is revoked only if its holder has more than its share. The larger shares go to the members that hold the
 //!   most shards already, so no other even distribution needs fewer moves (H2).
 
@@ -19,25 +21,32 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::handovers::GRANTS_MAX;
-use super::{ShardGrant, ShardMember, ShardSet};
+use super::{Cordon, ShardGrant, ShardMember, ShardSet};
 use crate::Step;
 use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
-use crate::types::Fence;
+use crate::types::{Fence, SessionId};
 
 impl ShardSet {
     /// Revokes the grants above each member's share, and grants the free shards to the members below theirs.
-    pub(super) fn balance(&mut self, rules: Rules, handed_over: &BTreeSet<Fence>, step: &mut Step<'_>) {
-        let shares = self.shares();
+    pub(super) fn balance(
+        &mut self,
+        rules: Rules,
+        handed_over: &BTreeSet<Fence>,
+        cordon_of: impl Fn(SessionId) -> Option<Cordon>,
+        step: &mut Step<'_>,
+    ) {
+        let shares = self.shares(&cordon_of);
         // The sorts are stable, so equal ranks leave the order as it is.
         let rank = |shard| if rules.scatters_shards() { scattered_rank(shard) } else { 0 };
         for (member, &share) in self.members.iter_mut().zip(&shares) {
             if member.unrevoked_count() <= share {
                 continue;
             }
+            let cordon = cordon_of(member.session);
             let mut unrevoked = Vec::from_iter(member.holding.grants.iter_mut().filter(|grant| !grant.is_revoked));
-            unrevoked.order_by_key(|grant| rank(grant.shard));
+            unrevoked.order_by_key(|grant| (!cordon.is_some_and(|it| it.covers(grant)), rank(grant.shard)));
             for grant in unrevoked.into_iter().skip(share) {
                 grant.is_revoked = true;
                 member.holding.revision = *step.revision;
@@ -58,18 +67,31 @@ impl ShardSet {
     }
 
     /// Returns the number of shards that each member should hold, in the order of `members`.
-    fn shares(&self) -> Vec<usize> {
+    fn shares(&self, cordon_of: impl Fn(SessionId) -> Option<Cordon>) -> Vec<usize> {
         let staying = || self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
         let newest = staying().map(|(_, member)| member.version).max();
         let mut eligible: Vec<_> = staying().filter(|(_, member)| Some(member.version) == newest).collect();
-        eligible.order_by_key(|(_, member)| Reverse(member.unrevoked_count()));
+
+        // The cordoned members keep their shards, and `count` others remain.
+        let (mut count, mut shares) = (self.count as usize, vec![0; self.members.len()]);
+        for (index, member) in &eligible {
+            if let Some(cordon) = cordon_of(member.session) {
+                shares[*index] = member.holding.grants.iter().filter(|it| !it.is_revoked && cordon.covers(it)).count();
+                count -= shares[*index];
+            }
+        }
+        let is_open = |(_, member): &(usize, &ShardMember)| cordon_of(member.session).is_none();
+        if eligible.iter().any(is_open) && !is_on(Bug::IgnoresCordons) {
+            eligible.retain(is_open);
+        }
+
+        eligible.order_by_key(|(index, member)| Reverse(member.unrevoked_count() - shares[*index]));
         if is_on(Bug::MovesShardsInVain) {
             eligible.reverse();
         }
-        let (count, mut shares) = (self.count as usize, vec![0; self.members.len()]);
         // If the shards do not divide evenly, the members that hold the most already get one more each.
         for (rank, (index, _)) in eligible.iter().enumerate() {
-            shares[*index] = count / eligible.len() + usize::from(rank < count % eligible.len());
+            shares[*index] += count / eligible.len() + usize::from(rank < count % eligible.len());
         }
         shares
     }

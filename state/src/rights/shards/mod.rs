@@ -21,6 +21,7 @@
 //! * A grant ends only when its holder releases it or leaves, or with its session (H1 in `docs/internals/rules.md`).
 
 mod balance;
+mod cordons;
 mod handovers;
 mod later_tokens;
 mod mismatches;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+pub(crate) use self::cordons::Cordon;
 pub(crate) use self::handovers::Handovers;
 pub(crate) use self::later_tokens::LaterTokens;
 pub(crate) use self::mismatches::Mismatch;
@@ -60,6 +62,8 @@ pub(crate) struct Shards {
     revocations: Table<Revocations>,
     /// The further fencing tokens that holders have taken with [`ShardAction::NextToken`], by set and grant.
     later_tokens: Table<LaterTokens>,
+    /// The members that take no further shards, by set and session.
+    cordons: Table<Cordon>,
     /// For each set, the revoked grants whose shards may already be granted again.
     handovers: Table<Handovers>,
     /// For each kind of sharded actor, the last process that has reported other settings than its hosts have.
@@ -96,6 +100,9 @@ impl Shards {
             ShardAction::HandOver(fences) => self.hand_over(id, *session, fences, step),
             ShardAction::Drain => self.change(id, *session, step, |member| member.is_draining = true),
             ShardAction::Leave => self.change(id, *session, step, ShardMember::leave),
+            ShardAction::Cordon => {
+                return self.cordon(id, *session, step).map(|Cordon(last)| Answer::Written(Revision(last.0)));
+            }
             &ShardAction::NextToken(grant) => {
                 return self.next_token(id, *session, grant, step).map(|token| Answer::Written(Revision(token.0)));
             }
@@ -115,6 +122,7 @@ impl Shards {
     pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: Revision) {
         let Some(joined) = self.joined.remove(&from) else { return };
         for id in &joined {
+            self.cordons.remove(&(id.clone(), from));
             let mut set = self.copy(id);
             for member in set.members.iter_mut().filter(|member| member.session == from) {
                 (member.session, member.is_draining) = (to, true);
@@ -174,6 +182,9 @@ impl Shards {
         let member = &mut set.members[index];
         change(member);
         member.holding.revision = step.grant();
+        if member.is_draining {
+            self.cordons.remove(&(id.clone(), session));
+        }
         if member.is_draining && member.holding.grants.is_empty() {
             set.members.remove(index);
             // Remove the set from the session's index, and the session itself if that was its last set.
@@ -189,7 +200,7 @@ impl Shards {
     fn balance_and_store(&mut self, id: &SetId, mut set: ShardSet, session: SessionId, step: &mut Step<'_>) {
         let change_revision = *step.revision;
         let handed_over = self.live_handovers(id, &set);
-        set.balance(self.rules, &handed_over, step);
+        set.balance(self.rules, &handed_over, |member| self.cordon_of(id, member), step);
         self.note_revocations(id, &set, step.time);
         self.forget_ended_tokens(id, &set);
         // The change names this session, and every other member whose grants the balancing has changed.
@@ -208,7 +219,7 @@ impl Shards {
     /// Answers a query immediately.
     pub(crate) fn query(&self, query: &ShardQuery) -> ShardAnswer {
         match query {
-            ShardQuery::Set { set, .. } => ShardAnswer::Set(self.without_later_grants(set)),
+            ShardQuery::Set { set, .. } => ShardAnswer::Set(self.view(set)),
             ShardQuery::Grants { set, .. } => ShardAnswer::Set(self.copy(set)),
             ShardQuery::Holding { set, session, .. } => {
                 ShardAnswer::Holding(self.member(set, *session).map(|member| member.holding.clone()))
@@ -229,8 +240,8 @@ impl Shards {
 
     /// Returns the hash of all sets.
     pub(super) fn digest(&self) -> u64 {
-        let Self { sets, revocations, later_tokens, handovers, mismatches, .. } = self;
-        [revocations.digest(), later_tokens.digest(), handovers.digest(), mismatches.digest()]
+        let Self { sets, revocations, later_tokens, handovers, mismatches, cordons, .. } = self;
+        [revocations.digest(), later_tokens.digest(), handovers.digest(), mismatches.digest(), cordons.digest()]
             .into_iter()
             .fold(sets.digest(), u64::wrapping_add)
     }
@@ -285,6 +296,7 @@ impl Shards {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let revocations = self.revocations.into_rows().map(|(id, times)| Item::Revocations(id, times));
         let tokens = self.later_tokens.into_rows().map(|((id, grant), tokens)| Item::LaterTokens(id, grant, tokens));
+        let cordons = self.cordons.into_rows().map(|((id, session), cordon)| Item::Cordon(id, session, cordon));
         let mismatches = self.mismatches.into_rows().map(|(id, report)| Item::Mismatch(id, report));
         let handovers = self.handovers.into_rows().map(|(id, grants)| Item::Handovers(id, grants));
         self.sets
@@ -294,6 +306,7 @@ impl Shards {
             .chain(tokens)
             .chain(handovers)
             .chain(mismatches)
+            .chain(cordons)
     }
 
     /// Adds a set from a snapshot image. Returns false if it is invalid or a duplicate.

@@ -74,6 +74,12 @@ pub enum ShardAction {
     /// Lets the next members have the shards of these revoked grants, which stay valid until they are released. Only for
     /// hosts of sharded actors, whose senders keep the two holders apart. Other fencing tokens are ignored.
     HandOver(Vec<Fence>),
+    /// Lets the member keep its grants, but gives it further ones only if all other members are cordoned or draining.
+    /// Since version 12.
+    ///
+    /// Answered with [`Answer::Written`](crate::Answer::Written). Only the further grants have fencing tokens above
+    /// that revision.
+    Cordon,
 }
 
 /// A query about shards.
@@ -152,7 +158,7 @@ pub struct ShardMember {
     pub value: Arc<str>,
     /// The version of the member's code.
     pub version: u32,
-    /// True if the member gets no more shards.
+    /// True if the member is about to leave. The answer to a query also has this for a cordoned member.
     pub is_draining: bool,
     /// The shards that it holds.
     pub holding: Holding,
@@ -265,7 +271,7 @@ impl ShardOperation {
             ShardAction::Join { value, .. } => value.len(),
             ShardAction::Release(fences) | ShardAction::HandOver(fences) => 9 * fences.len(),
             ShardAction::NextToken(_) => 9,
-            ShardAction::Drain | ShardAction::Leave => 0,
+            ShardAction::Drain | ShardAction::Leave | ShardAction::Cordon => 0,
         };
         40 + self.set.name.len() + content
     }

@@ -309,3 +309,27 @@ fn a_shard_is_stuck_a_minute_after_its_revocation_or_after_the_upgrade() {
 fn the_shard_of_a_key_never_changes() {
     assert_eq!(shard_of(b"123456789", 1000), 0xe306_9283 % 1000);
 }
+
+#[test]
+fn a_cordoned_member_takes_shards_only_while_no_other_member_can() {
+    let mut world = World::new();
+    let [first, second, third] = [(); 3].map(|()| world.join_set(&regions(), 6, 0));
+    assert_eq!(settle(&mut world), [2, 2, 2]);
+    let cordon = world.shards(&regions(), first, ShardAction::Cordon);
+    assert_eq!(world.shards(&regions(), first, ShardAction::Cordon), cordon);
+    assert!(look(&world).members[0].is_draining);
+    world.assert_restorable();
+
+    world.shards(&regions(), second, ShardAction::Drain);
+    assert_eq!(settle(&mut world), [2, 4]);
+    world.kill_session(third);
+    assert_eq!(settle(&mut world), [6]);
+    world.join_set(&regions(), 6, 0);
+    assert_eq!(settle(&mut world), [2, 4]);
+    assert!(look(&world).members[0].holding.grants.iter().all(|grant| grant.fence.0 <= written(cordon.clone()).0));
+
+    world.shards(&regions(), first, ShardAction::Drain);
+    assert_eq!(settle(&mut world), [6]);
+    assert_eq!(world.shards(&regions(), first, ShardAction::Cordon), Answer::Refused(Refused::NotFound));
+    world.assert_restorable();
+}
