@@ -73,7 +73,10 @@ mod tests {
         assert_eq!(error(quote!(#[rpc] Count(u8, ractor::RpcReplyPort<u64>))), None);
         for variant in [
             quote!(Count(RpcReplyPort<u64>)),
-            quote!(#[rpc] Count(u8)),
+            quote!(
+                #[rpc]
+                Count(u8)
+            ),
             quote!(#[rpc] Count(RpcReplyPort<u64>, RpcReplyPort<u64>)),
         ] {
             assert!(error(variant).is_some_and(|why| why.starts_with("a call needs")));

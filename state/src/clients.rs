@@ -341,6 +341,7 @@ pub(super) fn weight(answer: &Answer) -> u64 {
             REPLY_BYTES + results.iter().map(|sent| if sent.is_ok() { SENT_BYTES } else { UNSENT_BYTES }).sum::<u64>()
         }
         Answer::Actors(ActorAnswer::Judged(verdicts)) => REPLY_BYTES + verdicts.len() as u64,
+        Answer::Actors(ActorAnswer::Taken(verdicts, taken)) => REPLY_BYTES + (verdicts.len() + 24 * taken.len()) as u64,
         Answer::Jobs(JobAnswer::Job(job)) => REPLY_BYTES + TASK_BYTES + job.fields_size() as u64,
         Answer::Step(step) => REPLY_BYTES + step.size() as u64,
         Answer::Task(view) => REPLY_BYTES + TASK_BYTES + LINE_BYTES * view.history.len() as u64,

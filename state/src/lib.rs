@@ -92,7 +92,7 @@ pub use actors::{
     ActorAction, ActorAnswer, ActorCounts, ActorFailure, ActorId, ActorKindView, ActorLine, ActorMessage,
     ActorOperation, ActorQuery, ActorRetry, ActorState, ActorView, AwaitedOutcome, DeadLetter, FAILED_START_KEEP,
     Fetch, HostReport, HostWork, Mail, MessageBatch, MessageOrigin, NewMessage, ReplyState, Sent, StateChange,
-    StuckActor, StuckCause, TurnEffect, TurnResult, Turns,
+    StuckActor, StuckCause, TakenMessages, TurnEffect, TurnResult, Turns, Verdicts,
 };
 pub use answer::*;
 use base::numbered;

@@ -369,6 +369,9 @@ impl Query {
             || matches!(self, Self::Shards(ShardQuery::Grants { known: Some(_), .. }))
             || matches!(self, Self::Shards(ShardQuery::Set { known: Some(_), .. } | ShardQuery::Holding { .. }))
             || matches!(self, Self::Jobs(JobQuery::Await(_) | JobQuery::AwaitMembers(..)))
-            || matches!(self, Self::Actors(ActorQuery::Reply(..) | ActorQuery::Mail(_)))
+            || matches!(
+                self,
+                Self::Actors(ActorQuery::Reply(..) | ActorQuery::SingletonReply(..) | ActorQuery::Mail(_))
+            )
     }
 }

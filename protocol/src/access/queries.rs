@@ -77,7 +77,7 @@ impl Judge<'_> {
             Query::Jobs(query) => self.need(Observer, AccessScope::Name(query.name())),
             Query::Shards(query) => self.need(Observer, AccessScope::Name(query.name())),
             // Like the inputs of tasks, the messages are for clients that may send them.
-            Query::Actors(query @ (ActorQuery::Mail(_) | ActorQuery::Reply(..) | ActorQuery::DeadLetters { .. })) => {
+            Query::Actors(query @ (ActorQuery::Mail(_) | ActorQuery::Reply(..) | ActorQuery::SingletonReply(..) | ActorQuery::DeadLetters { .. })) => {
                 self.need(ClientRole::Submitter, AccessScope::Name(query.name()))
             }
             Query::Actors(query @ (ActorQuery::Actor(_) | ActorQuery::Actors { .. } | ActorQuery::Kinds(_))) => {

@@ -54,7 +54,7 @@ use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
 use crate::state::{
     ActorAction, ActorFailure, ActorOperation, Fetch, HostReport, HostWork, Mail, MessageBatch, SetId, SetPurpose,
-    ShardAction, ShardOperation, TurnResult,
+    ShardAction, ShardOperation, TurnResult, Verdicts,
 };
 use crate::types::{Fence, Revision, SessionId};
 
@@ -197,8 +197,15 @@ impl ActorHost {
                 let work = HostWork::Reply(id, storable(result));
                 self.unsent.push_back(HostReport { key: "".into(), fence, stamp: NO_STAMP, work });
             }
-            HostInput::ReportVerdicts(number, verdicts) => {
-                for (id, is_accepted) in self.sent.remove(&number).into_iter().flatten().zip(verdicts) {
+            HostInput::ReportVerdicts(number, Verdicts { accepted, taken }) => {
+                for (id, is_accepted) in self.sent.remove(&number).into_iter().flatten().zip(accepted) {
+                    // The callers of the other messages have stopped waiting since the batch was fetched (H21).
+                    if let (Some(taken), Some(HostedBatch::Announced(batch))) = (&taken, self.batches.get_mut(&id)) {
+                        batch.messages.retain_mut(|message| {
+                            let found = taken.iter().find(|(id, _)| *id == message.id);
+                            found.map(|(_, time_left)| message.time_left = *time_left).is_some()
+                        });
+                    }
                     self.on_verdict(id, is_accepted);
                 }
             }

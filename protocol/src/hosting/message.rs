@@ -7,7 +7,7 @@
 //! The host's driver carries out each [`HostOrder`], and passes its result back as a [`HostInput`]. The module `host`
 //! explains batches, stamps and turns.
 
-use crate::state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult};
+use crate::state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult, Verdicts};
 use crate::types::{Fence, MessageId, Revision};
 
 /// Inputs of the host.
@@ -38,9 +38,8 @@ pub enum HostInput {
     },
     /// The singleton with this fence has answered a call.
     Reply(Fence, MessageId, TurnResult),
-    /// The response to the [`HostOrder::Report`] with this number. The list has one verdict for each report of that
-    /// write, in order: true if the log has accepted the report.
-    ReportVerdicts(u64, Vec<bool>),
+    /// The response to the [`HostOrder::Report`] with this number.
+    ReportVerdicts(u64, Verdicts),
     /// The singleton with this fence has failed or is stopping itself. Further messages stay in the log for the next
     /// one.
     Ending(Fence),

@@ -414,9 +414,10 @@ fn awaited_subject(query: &Query, answer: &Answer) -> Option<Subject> {
         (Query::Jobs(JobQuery::AwaitMembers(..)), Answer::Jobs(JobAnswer::Members(job, members))) => {
             (job.ended.is_none() && members.is_empty()).then_some(Subject::Job(job.id))
         }
-        (Query::Actors(ActorQuery::Reply(_, id)), Answer::Actors(ActorAnswer::Reply(ReplyState::Pending))) => {
-            Some(Subject::Reply(*id))
-        }
+        (
+            Query::Actors(ActorQuery::Reply(_, id) | ActorQuery::SingletonReply(_, id)),
+            Answer::Actors(ActorAnswer::Reply(ReplyState::Pending)),
+        ) => Some(Subject::Reply(*id)),
         _ => None,
     }
 }

@@ -251,6 +251,11 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
         include_str!("scripts/cluster/f47_two_voters_do_not_rely_on_each_other.txt"),
     ),
     (State(IgnoresCordons), "H2", include_str!("scripts/actors/h2_a_cordoned_member_takes_no_shards.txt")),
+    (
+        State(KeepsAbandonedCalls),
+        "H21",
+        include_str!("scripts/actors/h21_a_call_ends_when_its_caller_stops_waiting.txt"),
+    ),
     (Machine(GoodbyeNamesNothing), "I5", include_str!("scripts/cluster/f8_a_goodbye_names_what_has_run.txt")),
     (Machine(ArchivesOnOneDisk), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),
     (Machine(ReportsUnwritten), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),

@@ -36,6 +36,10 @@ pub enum ActorFailure {
         /// The reason as JSON, in the type of the application.
         reason: Bytes,
     },
+    /// A singleton has stopped for a planned move before it replied. Since version 12. Callers get another error for it.
+    #[doc(hidden)]
+    #[error("the actor has moved to another node before it replied")]
+    Moved,
     /// A sharded actor or a singleton has received the call, and then failed, dropped the call or sent too large a
     /// reply. Unlike a durable actor, it keeps the effects that its handler has had.
     #[error("{0}")]
@@ -50,7 +54,7 @@ impl ActorFailure {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Failed(_) | Self::UnreadableMessage(_) | Self::UnreadableState(_) | Self::Refused(_) => true,
-            Self::KillsHosts | Self::Removed | Self::Rejected { .. } | Self::Unanswered(_) => false,
+            Self::KillsHosts | Self::Removed | Self::Rejected { .. } | Self::Moved | Self::Unanswered(_) => false,
         }
     }
 
@@ -75,7 +79,7 @@ impl ActorFailure {
                 text.len()
             }
             Self::Rejected { text, reason } => 10 + text.len() + reason.len(),
-            Self::KillsHosts | Self::Removed | Self::Unanswered(_) => 0,
+            Self::KillsHosts | Self::Removed | Self::Moved | Self::Unanswered(_) => 0,
         }
     }
 }

@@ -127,6 +127,15 @@ impl HostReport {
         }
     }
 
+    /// Returns true if a result is [`ActorFailure::Moved`].
+    pub(crate) fn tells_of_move(&self) -> bool {
+        let results = match &self.work {
+            HostWork::Reply(_, result) => std::slice::from_ref(result),
+            work => work.turns().map_or(&[][..], |(turns, _)| &turns.results),
+        };
+        results.iter().any(|result| matches!(result, Err(ActorFailure::Moved)))
+    }
+
     /// Returns the effects of the turns.
     pub fn effects(&self) -> &[TurnEffect] {
         self.work.turns().map_or(&[], |(turns, _)| &turns.effects)

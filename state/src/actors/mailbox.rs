@@ -111,7 +111,10 @@ impl Actors {
                 // Remember which method was called, so that the key cannot be reused for another method.
                 self.keep_method(id, &body);
             }
-            self.add_reply(id, Reply { actor: actor.clone(), once, content, until: step.time + keep });
+            // The call of a singleton already has its record, with the end of the caller's wait.
+            let waiting = if self.limits_calls_of(actor) { self.take_reply(id) } else { None };
+            let until = waiting.map_or(step.time + keep, |waiting| waiting.until);
+            self.add_reply(id, Reply { actor: actor.clone(), once, content, until });
             step.changes.push(ClusterChange::Replied(id));
         }
     }
@@ -160,7 +163,7 @@ impl Actors {
     pub(crate) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
         let Some((_, due)) = self.deadlines.get_min().filter(|(at, _)| *at <= time).cloned() else { return false };
         match due {
-            DueRecord::Reply(id) => drop(self.take_reply(id)),
+            DueRecord::Reply(id) => self.end_reply(id, step.changes),
             DueRecord::FailedStart(singleton) => self.set_failed_start(&singleton, None),
             DueRecord::Mailbox(actor) => {
                 self.set_mailbox(&actor, Mailbox { phase: stamp(&actor, step), ..self.mailboxes[&actor] });

@@ -42,6 +42,7 @@ mod query;
 mod records;
 mod reports;
 mod retry;
+mod singleton_calls;
 mod stuck;
 mod turns;
 mod views;
@@ -59,6 +60,7 @@ pub use self::query::*;
 pub(super) use self::records::Actors;
 use self::records::{Letter, LetterContent, Reply, weight};
 pub use self::retry::ActorRetry;
+pub use self::singleton_calls::TakenMessages;
 pub use self::stuck::{FAILED_START_KEEP, StuckActor, StuckCause};
 use super::bounds::{MAX_KEEP, check_key, check_size, full};
 use super::{Answer, Capacity, ClusterChange, Quota, Refused, Resource, SetId, SetPurpose, State, Step};
@@ -81,13 +83,12 @@ impl State {
         match action {
             // `received` lists earlier calls whose replies the caller has got, so that these can be deleted.
             ActorAction::Send { key, messages, received } => {
-                received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
+                received.iter().for_each(|id| self.actors.forget_reply(kind, *id, changes));
                 self.send(&actor(key), messages, changes).map(|sent| Answer::Actors(ActorAnswer::Sent(sent)))
             }
             // A host reports its turns. The answer says for each report whether it was accepted.
             ActorAction::Report { session, reports } => {
-                let acceptances = reports.iter().map(|report| self.judge_report((kind, *session), report, changes));
-                Ok(Answer::Actors(ActorAnswer::Judged(acceptances.collect())))
+                Ok(Answer::Actors(self.judge_reports((kind, *session), reports, changes)))
             }
             ActorAction::Remove(key) => self.actors.remove(&actor(key), step).map(|()| Answer::Ok),
             ActorAction::RemoveEdition { key, edition } => {
@@ -108,7 +109,7 @@ impl State {
             }
             ActorAction::SendEach { messages, received } => {
                 check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
-                received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
+                received.iter().for_each(|id| self.actors.forget_reply(kind, *id, changes));
                 // Each message has its own result. A refusal for lack of space quotes the default quota in its text,
                 // and `named_in` puts the configured quota there.
                 let quota = if self.rules().names_actual_quota() { self.quota } else { Quota::default() };
@@ -162,7 +163,11 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let ids = messages.iter().map(|message| match self.actors.earlier(actor, message) {
             Some(earlier) => earlier,
-            None => self.actors.append(actor, Letter { message: message.clone(), timer: None }, step),
+            None => {
+                let id = self.actors.append(actor, Letter { message: message.clone(), timer: None }, step);
+                self.actors.limit_call(actor, id, message, step.time);
+                id
+            }
         });
         Ok(Sent::Accepted(ids.collect()))
     }
@@ -217,10 +222,10 @@ impl Actors {
         self.once.get(&(actor.clone(), message.once.clone()?)).copied().filter(|_| !is_on(Bug::IgnoresOnceOfCalls))
     }
 
-    /// Deletes a reply that its caller has received, unless it must keep its idempotency key.
-    fn forget_reply(&mut self, kind: &SetId, id: MessageId) {
+    /// Deletes a reply that its caller has received or given up, unless it must keep its idempotency key.
+    fn forget_reply(&mut self, kind: &SetId, id: MessageId, changes: &mut Vec<ClusterChange>) {
         if self.replies.get(&id).is_some_and(|reply| reply.actor.kind == *kind && !self.keeps_key(id, reply)) {
-            self.take_reply(id);
+            self.end_reply(id, changes);
         }
     }
 

@@ -45,7 +45,8 @@ pub enum ActorAction {
         /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
         messages: Vec<NewMessage>,
         /// Earlier calls to this kind whose replies the caller has received. These replies are deleted. A reply with an
-        /// idempotency key is deleted only if it is a transient failure (H9 in `docs/internals/rules.md`).
+        /// idempotency key is deleted only if it is a transient failure (H9 in `docs/internals/rules.md`). An
+        /// unanswered call of a singleton is withdrawn in this way (H21).
         received: Vec<MessageId>,
     },
     /// Reports the work of a host. Each report is accepted or refused separately. Answered with
@@ -99,7 +100,8 @@ pub struct NewMessage {
     /// The idempotency key. A message with the key of an earlier message to the same actor is not appended, and gets
     /// the id of that message. It is refused if the two name different methods.
     pub once: Option<Arc<str>>,
-    /// The time for which the reply and the idempotency key are stored after the turn. At most 30 days.
+    /// The time for which the reply and the idempotency key are stored after the turn. At most 30 days. For a
+    /// call of a singleton without a key, it is the time for which the caller still waits.
     pub keep: Duration,
 }
 

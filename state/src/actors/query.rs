@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{ActorFailure, ActorId, MessageOrigin, TurnResult};
+use super::{ActorFailure, ActorId, MessageOrigin, TakenMessages, TurnResult};
 use crate::bounds::{MAX_KEY, check_size};
 use crate::digest::{Tag, fingerprint};
 use crate::types::{Fence, MessageId, Revision, SessionId};
@@ -49,6 +49,8 @@ pub enum ActorQuery {
         /// The greatest number of messages.
         limit: u32,
     },
+    /// The same as [`Self::Reply`], for a caller that knows the failures of version 12.
+    SingletonReply(ActorId, MessageId),
 }
 
 /// The request of a host for new batches and for changes of its grants.
@@ -89,6 +91,17 @@ pub enum ActorAnswer {
     SentEach(Vec<Result<Sent, Refused>>),
     /// The work of a host, with the origin of each message in order. It is used only if not all come from clients.
     MailWithOrigins(Mail, Vec<MessageOrigin>),
+    /// The same as [`Self::Judged`], with the messages that the reports have taken for a singleton. Since version 12.
+    Taken(Vec<bool>, TakenMessages),
+}
+
+/// The answer to the reports of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Verdicts {
+    /// For each report, true if it was accepted.
+    pub accepted: Vec<bool>,
+    /// The only messages of its batch that a singleton may get. With `None`, it may get all.
+    pub taken: Option<TakenMessages>,
 }
 
 /// The result of sending messages.
@@ -153,6 +166,9 @@ pub struct ActorMessage {
     /// The source. It travels in [`ActorAnswer::MailWithOrigins`].
     #[serde(skip)]
     pub origin: MessageOrigin,
+    /// For a call of a singleton, the time for which its caller still waits. It travels in [`ActorAnswer::Taken`].
+    #[serde(skip)]
+    pub time_left: Option<Duration>,
 }
 
 /// The stored state of a durable actor.
@@ -265,6 +281,15 @@ impl ActorAnswer {
         Self::MailWithOrigins(mail, origins)
     }
 
+    /// Returns the content of a `Judged` or `Taken` answer.
+    pub(crate) fn into_verdicts(self) -> Verdicts {
+        match self {
+            Self::Taken(accepted, taken) => Verdicts { accepted, taken: Some(taken) },
+            Self::Judged(accepted) => Verdicts { accepted, taken: None },
+            _ => Verdicts { accepted: Vec::new(), taken: None },
+        }
+    }
+
     /// Returns the mail of a `Mail` or `MailWithOrigins` answer, with the origin in each message.
     pub(crate) fn into_mail(self) -> Option<Mail> {
         match self {
@@ -283,7 +308,10 @@ impl ActorQuery {
     /// Returns the name of the kind that the query is about, or the prefix of the names.
     pub fn name(&self) -> &str {
         match self {
-            Self::Reply(actor, _) | Self::Actor(actor) | Self::Actors { after: actor, .. } => &actor.kind.name,
+            Self::Reply(actor, _)
+            | Self::SingletonReply(actor, _)
+            | Self::Actor(actor)
+            | Self::Actors { after: actor, .. } => &actor.kind.name,
             Self::Mail(Fetch { kind, .. }) | Self::DeadLetters { kind, .. } => &kind.name,
             Self::Kinds(range) => &range.prefix,
         }
@@ -292,7 +320,7 @@ impl ActorQuery {
     /// Refuses names and lists that are too long.
     pub(crate) fn check(&self) -> Result<(), Refused> {
         match self {
-            Self::Reply(actor, _) | Self::Actor(actor) => actor.check(),
+            Self::Reply(actor, _) | Self::SingletonReply(actor, _) | Self::Actor(actor) => actor.check(),
             Self::Actors { after, .. } => after.kind.check().and(check_size(after.key.len(), MAX_KEY)),
             // `count` is the number of the kind's shards, and `after` has one entry for each shard that the host holds.
             Self::Mail(fetch) if fetch.kind.purpose.count().is_none_or(|count| fetch.after.len() > count as usize) => {

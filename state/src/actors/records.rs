@@ -92,7 +92,7 @@ pub(super) enum MailboxPhase {
     Paused(ClusterTime),
 }
 
-/// The reply to a message that has left its mailbox.
+/// The reply to a message that has left its mailbox, or to a call of a singleton.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reply {
     pub(super) actor: ActorId,
@@ -108,6 +108,8 @@ pub(super) enum LetterContent {
     Owed(Fence),
     /// The actor has replied, or the message has failed.
     Done(TurnResult),
+    /// The call of a singleton is still in the mailbox. Since version 12.
+    Waiting,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,15 +31,43 @@ use super::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_TAKEOVERS};
 use super::holdovers::Holdover;
 use super::records::{Actors, LetterContent, Mailbox, MailboxPhase, Reply};
 use super::turns::{HostCode, check_room, done, value_of};
-use super::{ActorFailure, ActorId, HostReport, HostWork};
+use super::{ActorAnswer, ActorFailure, ActorId, HostReport, HostWork, TakenMessages};
 use crate::bounds::check_size;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Fence, MessageId, SessionId};
 use crate::{ClusterChange, SetId, SetPurpose, State, Step};
 
 impl State {
+    /// Applies the reports of the host with this session, and returns the answer for it.
+    pub(super) fn judge_reports(
+        &mut self,
+        host: (&SetId, SessionId),
+        reports: &[HostReport],
+        changes: &mut Vec<ClusterChange>,
+    ) -> ActorAnswer {
+        let (mut accepted, mut taken) = (Vec::with_capacity(reports.len()), None::<TakenMessages>);
+        for report in reports {
+            let letters = match report.work {
+                HostWork::Take(last) if self.rules().ends_abandoned_calls() => {
+                    let singleton = ActorId { kind: host.0.clone(), key: report.key.clone() };
+                    Some(self.actors.live_letters(&singleton, last, self.time))
+                }
+                _ => None,
+            };
+            let is_accepted = self.judge_report(host, report, changes);
+            accepted.push(is_accepted);
+            if let Some(letters) = letters.filter(|_| is_accepted) {
+                taken.get_or_insert_default().extend(letters);
+            }
+        }
+        match taken {
+            Some(taken) => ActorAnswer::Taken(accepted, taken),
+            None => ActorAnswer::Judged(accepted),
+        }
+    }
+
     /// Applies one report of the host with this session. Returns true if it was accepted.
-    pub(super) fn judge_report(
+    fn judge_report(
         &mut self,
         (kind, session): (&SetId, SessionId),
         report: &HostReport,

@@ -24,7 +24,7 @@ use std::time::Duration;
 use super::bounds::MAX_BATCH_MESSAGES;
 use super::query::*;
 use super::records::{Actors, Letter, LetterContent, Timer};
-use super::{ActorId, NewMessage};
+use super::{ActorFailure, ActorId, NewMessage};
 use crate::bounds::{MAX_PAGE_BYTES, page_len};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::CollectTree as _;
@@ -36,7 +36,14 @@ impl State {
     /// Answers a query immediately.
     pub(crate) fn query_actors(&self, query: &ActorQuery) -> ActorAnswer {
         match query {
-            ActorQuery::Reply(actor, id) => ActorAnswer::Reply(self.reply_state(actor, *id)),
+            ActorQuery::Reply(actor, id) => ActorAnswer::Reply(match self.reply_state(actor, *id) {
+                // A client of release 0.11.0 cannot decode this failure.
+                ReplyState::Done(Err(moved @ ActorFailure::Moved)) => {
+                    ReplyState::Done(Err(ActorFailure::Failed(moved.to_string())))
+                }
+                reply => reply,
+            }),
+            ActorQuery::SingletonReply(actor, id) => ActorAnswer::Reply(self.reply_state(actor, *id)),
             ActorQuery::Mail(fetch) => self.mail(fetch).map_or(ActorAnswer::Mail(None), ActorAnswer::of_mail),
             ActorQuery::Actor(actor) => ActorAnswer::Actor(Box::new(self.actor_view(actor))),
             ActorQuery::Actors { after, limit } => ActorAnswer::Actors(self.actors.lines(after, *limit)),
@@ -78,6 +85,7 @@ impl State {
             // fencing token. `right()` is the id under which the grants of its set are looked up.
             Some(LetterContent::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
             // The call is still in the mailbox.
+            Some(LetterContent::Waiting) => ReplyState::Pending,
             None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
                 ReplyState::Pending
             }
@@ -148,7 +156,13 @@ impl Actors {
 
         let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
             let id = self.notes.id_at(place);
-            ActorMessage { id, body: body.clone(), is_call: *is_call, origin: self.notes.origin_of(id) }
+            ActorMessage {
+                id,
+                body: body.clone(),
+                is_call: *is_call,
+                origin: self.notes.origin_of(id),
+                time_left: None,
+            }
         });
         let (key, state) = (actor.key.clone(), self.states.get(actor).cloned());
         MessageBatch {

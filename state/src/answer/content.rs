@@ -115,7 +115,8 @@ contents! {
 
     // Actors
     Sent: Answer::Actors(ActorAnswer::Sent(sent)) => sent,
-    Vec<bool>: Answer::Actors(ActorAnswer::Judged(verdicts)) => verdicts,
+    Vec<bool>: Answer::Actors(ActorAnswer::Judged(verdicts) | ActorAnswer::Taken(verdicts, _)) => verdicts,
+    crate::Verdicts: Answer::Actors(it @ (ActorAnswer::Judged(_) | ActorAnswer::Taken(..))) => it.into_verdicts(),
     ReplyState: Answer::Actors(ActorAnswer::Reply(reply)) => reply,
     Option<Mail>: Answer::Actors(mail @ (ActorAnswer::Mail(_) | ActorAnswer::MailWithOrigins(..))) => mail.into_mail(),
     Vec<Result<Sent, Refused>>: Answer::Actors(ActorAnswer::SentEach(results)) => results,

@@ -200,6 +200,8 @@ deliberate_bugs! {
     MovesShardsInVain,
     /// Gives a cordoned member its full share of the shards (H2).
     IgnoresCordons,
+    /// Leaves the call of a singleton in the mailbox when its caller has stopped waiting (H21).
+    KeepsAbandonedCalls,
     /// Accepts the report of a former host (H3).
     CommitsWithoutFence,
     /// Applies a repeated report of a host to the next messages (H4).

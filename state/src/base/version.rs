@@ -94,6 +94,11 @@ impl Operation {
             Self::Shards(ShardOperation { action: ShardAction::HandOver(_), .. }) => Version::V12,
             Self::Actors(ActorOperation { action: ActorAction::NoteMismatch(_), .. }) => Version::V12,
             Self::Shards(crate::ShardOperation { action: crate::ShardAction::Cordon, .. }) => Version::V12,
+            Self::Actors(ActorOperation { action: ActorAction::Report { reports, .. }, .. })
+                if reports.iter().any(crate::HostReport::tells_of_move) =>
+            {
+                Version::V12
+            }
             Self::Job(_, action) => action.since(),
             Self::Schedule(
                 ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
@@ -159,6 +164,7 @@ impl Query {
     pub fn since(&self) -> Version {
         match self {
             Self::Shards(ShardQuery::Grants { .. }) => Version::V12,
+            Self::Actors(crate::ActorQuery::SingletonReply(..)) => Version::V12,
             Self::TaskHistory(search) => search.fields_since(),
             Self::SearchTasks { search, .. } => search.fields_since(),
             Self::Processes(..) => Version::V12,

@@ -244,6 +244,8 @@ rules! {
         refuses_unsafe_replays,
         /// The attempts of a replay had the replay's own idempotency key.
         replays_keep_keys,
+        /// A singleton got a call even if its caller had stopped waiting.
+        ends_abandoned_calls,
         /// A member gave up its newest grants, and received free shards in the order of their numbers.
         scatters_shards,
     }

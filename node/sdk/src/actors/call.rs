@@ -28,6 +28,7 @@ use protocol::state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent,
     SetId, SetPurpose, TurnResult,
 };
+use protocol::version::Version;
 use tokio::time::Instant;
 
 use super::own_turn;
@@ -140,6 +141,7 @@ impl<R: 'static> IntoFuture for Call<R> {
 }
 
 /// Requests for one actor, which share the timeout of their client.
+#[derive(Clone)]
 pub(super) struct ActorRequests {
     client: Client,
     actor: ActorId,
@@ -152,37 +154,53 @@ impl ActorRequests {
     }
 
     /// Returns the time for which a reply must be stored, so that this caller finds it.
-    pub(super) fn keep(&self) -> Duration {
+    fn keep(&self) -> Duration {
         self.client.call_timeout().min(DEFAULT_KEEP)
     }
 
-    /// Appends a message, if possible in one request with the messages of other calls.
-    pub(super) async fn send_one(&self, message: NewMessage) -> Result<MessageId, Error> {
-        let mut ids = match self.client.outbox().send(&self.client, &self.actor, &message).await? {
-            Some(Sent::Accepted(ids)) => ids,
-            Some(Sent::MailboxFull) => return Err(Error::MailboxFull),
-            // The message is sent alone if it could not join a batch, or if it has to wait for a host.
-            Some(Sent::NoHost) | None => self.send(vec![message]).await?,
-        };
-        Ok(ids.pop().unwrap_or_default())
+    /// Appends a message to the mailbox. Waits while the kind has no host, because the nodes may be starting.
+    async fn send_one(&self, message: NewMessage) -> Result<MessageId, Error> {
+        let mut pause = None;
+        loop {
+            match self.offer_one(&message, pause.is_none()).await? {
+                Sent::Accepted(mut ids) => return Ok(ids.pop().unwrap_or_default()),
+                Sent::MailboxFull => return Err(Error::MailboxFull),
+                Sent::NoHost => self.wait_for_host(&mut pause).await?,
+            }
+        }
     }
 
-    /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
-    pub(super) async fn send(&self, messages: Vec<NewMessage>) -> Result<Vec<MessageId>, Error> {
-        let kind = &self.actor.kind;
-        let mut pause = BACKOFF.first;
-        loop {
-            match self.write(messages.clone(), self.client.received().take(kind)).await? {
-                Sent::Accepted(ids) => return Ok(ids),
-                Sent::MailboxFull => return Err(Error::MailboxFull),
-                // A last try without enough time for its response would leave the outcome unknown.
-                Sent::NoHost if self.time_left() < pause + self.client.call_timeout() / 4 => {
-                    return Err(Error::NoHost(kind.name.to_string()));
-                }
-                Sent::NoHost => tokio::time::sleep(pause).await,
-            }
-            pause = BACKOFF.after(pause);
+    /// Tries once to append a message, if possible in one request with the messages of other calls. Such a request gets
+    /// the client's whole timeout, so only the first try may join one.
+    pub(super) async fn offer_one(&self, message: &NewMessage, is_first_try: bool) -> Result<Sent, Error> {
+        if is_first_try && let Some(sent) = self.client.outbox().send(&self.client, &self.actor, message).await? {
+            return Ok(sent);
         }
+        self.offer(vec![message.clone()]).await
+    }
+
+    /// Tries once to append messages to the mailbox.
+    pub(super) async fn offer(&self, messages: Vec<NewMessage>) -> Result<Sent, Error> {
+        self.write(messages, self.client.received().take(&self.actor.kind)).await
+    }
+
+    /// Pauses after a try that has found no host, or fails if the time is up. `last_pause` grows with each call.
+    pub(super) async fn wait_for_host(&self, last_pause: &mut Option<Duration>) -> Result<(), Error> {
+        let pause = last_pause.map_or(BACKOFF.first, |last| BACKOFF.after(last));
+        *last_pause = Some(pause);
+        // A last try without enough time for its response would leave the outcome unknown.
+        if self.time_left() < pause + self.client.call_timeout() / 4 {
+            return Err(Error::NoHost(self.actor.kind.name.to_string()));
+        }
+        tokio::time::sleep(pause).await;
+        Ok(())
+    }
+
+    /// Tells the cluster that the caller of a singleton has stopped waiting. If that fails, the call ends at its timeout.
+    #[cfg(feature = "ractor-0-16")]
+    pub(super) async fn withdraw(self, id: MessageId) {
+        let requests = Self::begin(self.client.timeout(WITHDRAWAL_MAX), self.actor);
+        let _ = requests.write(Vec::new(), vec![id]).await;
     }
 
     /// Waits for the reply to a call that the cluster has accepted.
@@ -214,8 +232,11 @@ impl ActorRequests {
 
     /// Waits for the result of the turn that handles a message.
     async fn result(&self, id: MessageId) -> Result<TurnResult, Error> {
+        let knows_moves = self.actor.kind.purpose == SetPurpose::Singleton
+            && self.client.clone().timeout(self.time_left()).version().await.is_ok_and(|it| it >= Version::V12);
+        let query = if knows_moves { ActorQuery::SingletonReply } else { ActorQuery::Reply };
         loop {
-            let query = Query::Actors(ActorQuery::Reply(self.actor.clone(), id));
+            let query = Query::Actors(query(self.actor.clone(), id));
             match self.client.clone().timeout(self.time_left()).read(query).await.map(ReplyState::try_from) {
                 Ok(Ok(ReplyState::Done(result))) => return Ok(result),
                 Err(Error::Busy) if self.time_left() > BACKOFF.longest => tokio::time::sleep(BACKOFF.longest).await,
@@ -233,7 +254,7 @@ impl ActorRequests {
         Error::Actor(failure)
     }
 
-    fn time_left(&self) -> Duration {
+    pub(super) fn time_left(&self) -> Duration {
         self.client.call_timeout().saturating_sub(self.began.elapsed())
     }
 }
@@ -254,6 +275,10 @@ fn check_size(body: Bytes) -> Result<Bytes, Error> {
 
 /// The default retention of an idempotency key, and the longest retention of a reply to a call without a key.
 const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
+
+/// The time for which a client tries to withdraw a call.
+#[cfg(feature = "ractor-0-16")]
+const WITHDRAWAL_MAX: Duration = Duration::from_secs(60);
 
 /// The first and the longest pause between two tries.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));

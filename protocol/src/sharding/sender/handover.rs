@@ -32,7 +32,11 @@ impl ShardSender {
         }
         lane.is_in_flight = true;
         let id = self.next_id();
-        self.hosts.entry(host).or_default().batches.insert(id, BatchInFlight { key: key.clone(), messages: Vec::new() });
+        self.hosts
+            .entry(host)
+            .or_default()
+            .batches
+            .insert(id, BatchInFlight { key: key.clone(), messages: Vec::new() });
         orders.push(SenderOrder::Send(host, Request::Vacate { id, grant, key: key.clone() }));
         true
     }

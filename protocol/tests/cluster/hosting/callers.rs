@@ -71,7 +71,8 @@ impl World {
         is_call: bool,
         once: Option<&str>,
     ) {
-        let keep = Duration::from_millis(if self.by_chance(200) { 300 } else { 20_000 });
+        let is_brief = self.by_chance(200) || lines == ["brief"];
+        let keep = Duration::from_millis(if is_brief { 300 } else { 20_000 });
         let message = |(index, line)| NewMessage {
             body: format!("{} {line}", self.history.number()).into(),
             is_call,
@@ -90,9 +91,29 @@ impl World {
             return self.show(at, || "finds no host".into());
         };
         for id in ids.into_iter().filter(|_| is_call) {
+            if *actor == singleton() && self.by_chance(150) {
+                self.withdraw(at, vec![id]);
+            }
             let query = Query::Actors(ActorQuery::Reply(actor.clone(), id));
             self.request(at, Purpose::Reply(actor.clone(), id), CallWork::Read(query, Consistency::Linearizable));
         }
+    }
+
+    /// Withdraws the calls of the singleton for which a process waits.
+    pub(super) fn withdraw_all(&mut self, at: usize) {
+        let own = self.hosting.requests.values().filter(|request| request.at == at);
+        let ids = own.filter_map(|request| match &request.purpose {
+            Purpose::Reply(actor, id) if *actor == singleton() => Some(*id),
+            _ => None,
+        });
+        let ids = ids.collect();
+        self.withdraw(at, ids);
+    }
+
+    fn withdraw(&mut self, at: usize, received: Vec<MessageId>) {
+        let ActorId { kind, key } = singleton();
+        let action = ActorAction::Send { key, messages: Vec::new(), received };
+        self.write_unheeded(at, Operation::Actors(ActorOperation { kind, action }));
     }
 
     pub(super) fn on_reply(&mut self, at: usize, actor: ActorId, id: MessageId, answer: Answer) {

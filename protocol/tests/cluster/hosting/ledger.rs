@@ -12,6 +12,7 @@ use protocol::state::{
     Query, Refused, ReplyState, Room, Sent, SetPurpose, ShardAction, ShardOperation, State, StateChange, TaskState,
     TurnEffect, TurnResult, Turns,
 };
+use protocol::version::Version;
 use protocol::{ClusterTime, Fence, MessageId, Revision, SessionId, TaskId};
 
 use super::bank::account;
@@ -30,6 +31,10 @@ pub struct Ledger {
     sent: BTreeSet<Bytes>,
     /// The fence under which each message of the singleton was taken.
     taken: BTreeMap<MessageId, Fence>,
+    /// The calls among them that had timed out.
+    overdue: BTreeSet<MessageId>,
+    /// True if the calls of the singleton end with the waits of their callers.
+    limits_calls: bool,
     /// The dead letters at the last comparison, with their ids.
     dead: Vec<DeadLetter>,
     /// The time of the command, and the newest revision before it.
@@ -48,7 +53,7 @@ pub struct Ledger {
 impl Ledger {
     /// Follows a command that is no repetition of an answered request.
     pub fn follow(&mut self, &Applied { command, before, answer, changes, state }: &Applied<'_>) -> Verdict {
-        (self.time, self.before) = (state.time(), before);
+        (self.time, self.before, self.limits_calls) = (state.time(), before, state.version() >= Version::V12);
         for mailbox in self.actors.values_mut() {
             mailbox.holdover.take_if(|(host, _)| !state.has_session(host.session));
         }
@@ -70,7 +75,11 @@ impl Ledger {
                 same("H6", "number of tasks without a turn", self.tasks.len(), 0)?;
             }
             Command::Expire { before } => {
-                self.actors.values_mut().for_each(|mailbox| mailbox.expire(self.time.min(*before)));
+                let time = self.time.min(*before);
+                for mailbox in self.actors.values_mut() {
+                    mailbox.withdraw_calls(self.before, |_, deadline| deadline <= time);
+                    mailbox.expire(time);
+                }
             }
             _ => {}
         }
@@ -106,6 +115,11 @@ impl Ledger {
         self.taken.get(&id).copied()
     }
 
+    /// Returns true if a call had timed out when it was taken.
+    pub(super) fn was_overdue(&self, id: MessageId) -> bool {
+        self.overdue.contains(&id)
+    }
+
     /// Returns an actor that has a letter or a timer.
     pub(super) fn busy_actor(&self) -> Option<&ActorId> {
         self.actors.iter().find(|(_, it)| !it.letters.is_empty() || it.timer.is_some()).map(|(actor, _)| actor)
@@ -127,6 +141,7 @@ impl Ledger {
             && matches!(answer, Answer::Actors(_) | Answer::Refused(Refused::Quota(_)))
         {
             for mailbox in self.actors.values_mut() {
+                mailbox.withdraw_calls(self.before, |id, _| received.contains(&id));
                 mailbox.confirm(received, kind.purpose == SetPurpose::Actors);
             }
         }
@@ -143,7 +158,10 @@ impl Ledger {
                     _ => self.check_refusal(&actor(key), 1),
                 })?;
             }
-            (ActorAction::Report { session, reports }, Answer::Actors(ActorAnswer::Judged(verdicts))) => {
+            (
+                ActorAction::Report { session, reports },
+                Answer::Actors(ActorAnswer::Judged(verdicts) | ActorAnswer::Taken(verdicts, _)),
+            ) => {
                 let mut released = Vec::new();
                 for (report, &verdict) in reports.iter().zip(verdicts) {
                     let (rule, is_accepted) = self.judge(&actor(&report.key), *session, report, verdict)?;
@@ -171,11 +189,17 @@ impl Ledger {
             return Err(format!("H4 {message:?} was appended twice"));
         }
         let revoked = self.holders.host_of(actor).and_then(|(_, grant)| grant.is_revoked.then_some(grant.fence));
+        let is_limited = self.limits_calls && actor.kind.purpose == SetPurpose::Singleton;
+        let deadline = (is_limited && message.is_call && message.once.is_none()).then(|| self.time + message.keep);
         let (before, mailbox) = (self.before, self.mailbox(actor));
         if id.0 > before.0 && message.once.is_none() && mailbox.letters.len() >= MAX_MAILBOX as usize {
             return Err(format!("H5 {message:?} was appended to a full mailbox"));
         }
-        mailbox.accept(message, id, before, revoked)
+        mailbox.accept(message, id, before, revoked)?;
+        if let Some(letter) = mailbox.letters.back_mut().filter(|_| deadline.is_some()) {
+            letter.deadline = deadline;
+        }
+        Ok(())
     }
 
     /// Checks that so many messages had no host or no room.
@@ -275,7 +299,9 @@ impl Ledger {
             HostWork::Take(last) => {
                 mailbox.outdated = self.before;
                 while mailbox.letters.front().is_some_and(|letter| letter.id <= Some(*last)) {
-                    self.taken.extend(mailbox.take(self.time).id.map(|id| (id, fence)));
+                    let letter = mailbox.take(self.time);
+                    self.taken.extend(letter.id.map(|id| (id, fence)));
+                    self.overdue.extend(letter.id.filter(|_| letter.deadline.is_some_and(|end| end <= self.time)));
                 }
                 ("H10", true)
             }

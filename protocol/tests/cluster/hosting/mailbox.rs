@@ -38,8 +38,8 @@ pub struct Mailbox {
     dead: Vec<Letter>,
     /// The revision before the last turn or removal. Batches with a stamp up to it are outdated.
     pub outdated: Revision,
-    /// True if a letter of the timer was withdrawn since the last comparison.
-    has_withdrawn: bool,
+    /// The rule by which a letter was withdrawn since the last comparison.
+    withdrawn_by: Option<&'static str>,
 }
 
 /// A host under one grant.
@@ -62,6 +62,8 @@ pub struct Letter {
     pub wait: Option<usize>,
     /// The grant that was revoked already when it came.
     revoked: Option<Fence>,
+    /// For a call of the singleton, the end of its caller's wait (H21).
+    pub deadline: Option<ClusterTime>,
     is_of_timer: bool,
     failures: u32,
 }
@@ -69,7 +71,17 @@ pub struct Letter {
 impl Letter {
     pub fn new(id: Option<MessageId>, message: NewMessage) -> Self {
         let (takeovers, origin) = Default::default();
-        Self { id, message, takeovers, origin, wait: None, revoked: None, is_of_timer: false, failures: 0 }
+        Self {
+            id,
+            message,
+            takeovers,
+            origin,
+            wait: None,
+            revoked: None,
+            deadline: None,
+            is_of_timer: false,
+            failures: 0,
+        }
     }
 
     pub fn one_way(body: Bytes, origin: MessageOrigin) -> Self {
@@ -107,6 +119,19 @@ impl Mailbox {
                 && self.dead.iter().all(|letter| letter.id != Some(*id))
         };
         self.stored.retain(|id, (_, once)| !received.contains(id) || (once.is_some() && !is_freed(id)));
+    }
+
+    /// Removes the calls of the singleton whose callers have stopped waiting (H21). `before` is the newest revision
+    /// before the command.
+    pub fn withdraw_calls(&mut self, before: Revision, is_abandoned: impl Fn(MessageId, ClusterTime) -> bool) {
+        let count = self.letters.len();
+        self.letters.retain(|letter| letter.id.zip(letter.deadline).is_none_or(|(id, end)| !is_abandoned(id, end)));
+        if self.letters.len() < count {
+            self.withdrawn_by = Some("H21");
+            if self.letters.is_empty() {
+                self.outdated = before;
+            }
+        }
     }
 
     /// Runs the first letters one by one, and checks that a host has reported the same (H5, H6). Returns the new state.
@@ -195,14 +220,18 @@ impl Mailbox {
     pub fn take(&mut self, time: ClusterTime) -> Letter {
         let letter = self.letters.pop_front().expect("a current batch has a letter");
         let NewMessage { is_call, once, keep, .. } = &letter.message;
-        self.stored
-            .extend(letter.id.filter(|_| *is_call || once.is_some()).map(|id| (id, (time + *keep, once.clone()))));
+        self.stored.extend(
+            letter
+                .id
+                .filter(|_| *is_call || once.is_some())
+                .map(|id| (id, (letter.deadline.unwrap_or(time + *keep), once.clone()))),
+        );
         letter
     }
 
     /// Replaces or cancels the timer, also if it has fired (H8).
     pub fn set_timer(&mut self, timer: Option<(ClusterTime, Bytes)>) {
-        self.has_withdrawn |= self.has_fired();
+        self.withdrawn_by = self.withdrawn_by.or(self.has_fired().then_some("H8"));
         self.letters.retain(|letter| !letter.is_of_timer);
         self.timer = timer;
     }
@@ -225,7 +254,7 @@ impl Mailbox {
 
     /// Compares this record with the actor and its dead letters in the state.
     pub fn compare(&mut self, view: &ActorView, dead: &[&DeadLetter]) -> Verdict {
-        let rule_of_letters = if std::mem::take(&mut self.has_withdrawn) { "H8" } else { "H5" };
+        let rule_of_letters = self.withdrawn_by.take().unwrap_or("H5");
         // The id of a letter that no client has sent is learnt here.
         for found in dead {
             if self.dead.iter().all(|letter| letter.id != Some(found.id)) {

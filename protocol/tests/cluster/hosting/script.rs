@@ -11,6 +11,7 @@
 //! | `at x remove KEY`, `at x replay` | removes an account; replays all dead letters |
 //! | `at x upset SET` | see [`World::upset`] |
 //! | `at x call ACTOR MESSAGES`, `at x send ACTOR MESSAGES` | sends messages with commas between them, perhaps with `once=KEY` |
+//! | `at x call singleton brief`, `at x withdraw` | calls with a timeout of 300 ms; withdraws its calls of the singleton |
 //! | `at x repeat` | sends the latest report of any host again |
 //! | `at x inspect KEY` | shows an account, as the log has it |
 
@@ -49,6 +50,7 @@ impl World {
                     once,
                 );
             }
+            ["withdraw"] => self.withdraw_all(at),
             ["repeat"] => {
                 let report = self.hosting.last_report.clone().expect("a host has reported");
                 self.write_unheeded(at, Operation::Actors(report));

@@ -4,6 +4,7 @@
 //!
 //! * Work on a shard begins only when no other process may take a step on it (H1).
 //! * The singleton gets a message at most once, after the log has taken it for this instance (H10).
+//! * It gets no call that had timed out or was withdrawn by then (H21).
 //! * An account has one turn at a time among the hosts with live sessions (H11).
 
 use protocol::hosting::{BatchRun, HostInput};
@@ -103,6 +104,9 @@ impl World {
         for message in &batch.messages {
             if self.ledger().taker_of(message.id) != Some(fence) {
                 self.judge(Err(format!("H10 the singleton gets {}, which was not taken under {fence}", message.id)));
+            }
+            if self.ledger().was_overdue(message.id) {
+                self.judge(Err(format!("H21 the singleton gets {}, which had timed out", message.id)));
             }
             if !self.hosting.passed.insert(message.id) {
                 self.judge(Err(format!("H10 the singleton gets {} twice", message.id)));

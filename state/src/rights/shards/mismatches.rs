@@ -54,7 +54,12 @@ impl ShardSet {
 
 impl Shards {
     /// Replaces the report about a set.
-    pub(crate) fn note_mismatch(&mut self, id: &SetId, settings: KindSettings, now: ClusterTime) -> Result<(), Refused> {
+    pub(crate) fn note_mismatch(
+        &mut self,
+        id: &SetId,
+        settings: KindSettings,
+        now: ClusterTime,
+    ) -> Result<(), Refused> {
         check_size(settings.host.as_ref().map_or(0, |(name, _)| name.len()), MAX_KIND)?;
         if id.purpose != SetPurpose::Application || !self.sets.contains_key(id) {
             return Err(Refused::NotFound);
@@ -67,11 +72,15 @@ impl Shards {
     /// the caller can limit the number of sets that it visits.
     pub(crate) fn mismatches(&self, prefix: &str, now: ClusterTime) -> impl Iterator<Item = Option<StuckActor>> {
         let later = self.mismatches.range(SetId::new(SetPurpose::Application, prefix)..);
-        later.take_while(move |(id, _)| id.name.starts_with(prefix)).map(move |(id, Mismatch { settings, reported })| {
-            let set = self.sets.get(id).filter(|set| now < *reported + MISMATCH_KEEP && settings.differ_from(set))?;
-            let cause = StuckCause::Mismatch { reported: settings.clone(), version: set.version()?, shards: set.count };
-            Some(StuckActor { actor: ActorId { kind: id.clone(), key: "".into() }, cause })
-        })
+        later.take_while(move |(id, _)| id.name.starts_with(prefix)).map(
+            move |(id, Mismatch { settings, reported })| {
+                let set =
+                    self.sets.get(id).filter(|set| now < *reported + MISMATCH_KEEP && settings.differ_from(set))?;
+                let cause =
+                    StuckCause::Mismatch { reported: settings.clone(), version: set.version()?, shards: set.count };
+                Some(StuckActor { actor: ActorId { kind: id.clone(), key: "".into() }, cause })
+            },
+        )
     }
 
     /// Adds the report about a set from a snapshot image. Returns false if it is invalid or a duplicate.

@@ -1,12 +1,14 @@
 //! A call of a singleton that tells why it has failed. A call through an `ActorRef` cannot tell that, because ractor
 //! signals a failure only by dropping the reply port.
 
-use protocol::state::bounds::MAX_ACTOR_VALUE;
-use protocol::state::{ActorFailure, ActorId, NewMessage};
+use futures_util::FutureExt as _;
+use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_KEEP};
+use protocol::state::{ActorFailure, ActorId, NewMessage, Sent};
 use ractor::{Message, RpcReplyPort};
 use tokio::sync::oneshot;
 
 use super::Singleton;
+use super::open_call::OpenCall;
 use crate::actors::call::ActorRequests;
 use crate::actors::plain::envelope;
 use crate::client::Client;
@@ -16,13 +18,15 @@ use crate::error::Error;
 impl Client {
     /// Calls the singleton with this name, within the timeout of the client. `message` gets the port for the reply.
     ///
-    /// The call arrives at most once. It may overtake messages that still wait in a [reference](Self::singleton).
+    /// The call arrives at most once. It may overtake messages that still wait in a [reference](Self::singleton). If it
+    /// times out or its future is dropped, it is withdrawn, unless the singleton has already received it.
     ///
     /// # Errors
     ///
     /// [`Error::Actor`] with `Unanswered` if the singleton has panicked, has failed, has dropped the call or has sent too
-    /// large a reply. [`Error::NoReply`] if its node has stopped. In both cases the call may have had an effect. With
-    /// [`Error::NoHost`] or [`Error::TooLarge`], the call was not sent.
+    /// large a reply. [`Error::ActorMoved`] if it has kept the port and then stopped for a planned move.
+    /// [`Error::NoReply`] if its node has died or the call has timed out. In these cases the call may have had an
+    /// effect. With [`Error::NoHost`] or [`Error::TooLarge`], the call was not sent.
     pub async fn call_singleton<M: Message, R>(
         &self,
         name: &str,
@@ -47,8 +51,23 @@ impl Client {
         let (body, port) = envelope::seal(message(sender.into()), version, MAX_ACTOR_VALUE)?;
         let port = port.ok_or_else(envelope::no_call)?;
         let requests = ActorRequests::begin(self.clone(), ActorId::singleton(&*name));
-        let id = requests.send_one(NewMessage { body, is_call: true, once: None, keep: requests.keep() }).await?;
-        let _ = port.send(requests.reply(id).await.map_err(unanswered)?.into());
+        let mut pause = None;
+        let (call, id) = loop {
+            let (keep, is_first_try) = (requests.time_left().min(MAX_KEEP), pause.is_none());
+            let (sender, message) =
+                (requests.clone(), NewMessage { body: body.clone(), is_call: true, once: None, keep });
+            // If the caller stops waiting during this write, the withdrawal needs its result.
+            let sent = async move { sender.offer_one(&message, is_first_try).await }.boxed().shared();
+            let accepted =
+                sent.clone().map(|sent| if let Ok(Sent::Accepted(ids)) = sent { ids.first().copied() } else { None });
+            let call = OpenCall::new(requests.clone(), accepted);
+            match sent.await? {
+                Sent::Accepted(mut ids) => break (call, ids.pop().unwrap_or_default()),
+                Sent::MailboxFull => return Err(Error::MailboxFull),
+                Sent::NoHost => requests.wait_for_host(&mut pause).await?,
+            }
+        };
+        let _ = port.send(call.reply(id).await.map_err(unanswered)?.into());
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())
     }
 }
@@ -61,6 +80,7 @@ fn unanswered(error: Error) -> Error {
         Error::Actor(ActorFailure::Failed(why) | ActorFailure::Refused(why)) => {
             Error::Actor(ActorFailure::Unanswered(why))
         }
+        Error::Actor(ActorFailure::Moved) => Error::ActorMoved,
         other => other,
     }
 }

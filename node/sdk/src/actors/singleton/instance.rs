@@ -18,6 +18,7 @@
 //! # Invariants
 //!
 //! * The host is told of the stop only after the actor's task has ended, and after its replies.
+//! * The actor gets a call only when it has handled the earlier messages, and only if the caller still waits.
 //! * After an instance has ended without an order from the host, its node leaves the set of nodes that offer to run the
 //!   singleton. So another node can run it.
 
@@ -26,9 +27,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::Fence;
+use protocol::client::{CallWork, Consistency};
 use protocol::hosting::HostInput;
-use protocol::state::{ActorId, ActorMessage, MessageBatch, ShardAction};
+use protocol::state::{
+    ActorFailure, ActorId, ActorMessage, ActorQuery, MessageBatch, Query, ReplyState, ShardAction, TurnResult,
+};
+use protocol::{Fence, MessageId};
 use ractor::{Actor, ActorCell, ActorRef, ActorStatus, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
@@ -37,6 +41,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::Singleton;
 use crate::actors::host::{ActorRunner, HostFutures, HostSession, Hosted};
 use crate::actors::plain::STOP_TIMEOUT;
+use crate::actors::plain::envelope::EncodedReplyPort;
 use crate::actors::plain::guarded::{self, Make};
 use crate::actors::plain::life::ActorLifecycle;
 use crate::actors::plain::message_in_flight::{self, Unmarked};
@@ -73,6 +78,17 @@ struct SingletonInstance<M> {
     life: Arc<ActorLifecycle>,
     /// One tokio task for each call, which waits for the actor's reply and passes it to the host.
     replies: JoinSet<()>,
+    /// Cancelled when the actor is told to stop, so that it can move.
+    moving: CancellationToken,
+}
+
+/// A call of the present batch that the actor has not got yet.
+struct WaitingCall {
+    reply: oneshot::Sender<Vec<u8>>,
+    /// The end of the caller's wait. It is unknown before cluster version 12.
+    deadline: Option<Instant>,
+    /// Tells the task in `replies` whether the actor could decode the call. It closes when the caller stops waiting.
+    passed: oneshot::Sender<Result<(), ActorFailure>>,
 }
 
 impl<A: Actor> ActorRunner for SingletonCandidate<A> {
@@ -174,7 +190,8 @@ async fn start<A: Actor>(
     // `guarded` is the application's actor in a wrapper, which records in `life` what happens in its callbacks.
     let (guarded, arguments) = guarded::make(&make, member, cx, life.clone())?;
     if let Ok((actor, mut task)) = Actor::spawn(None, guarded, arguments).await {
-        let instance = SingletonInstance { actor, member: member.clone(), life: life.clone(), replies: JoinSet::new() };
+        let (replies, moving) = (JoinSet::new(), CancellationToken::new());
+        let instance = SingletonInstance { actor, member: member.clone(), life: life.clone(), replies, moving };
         let has_started = tokio::select! {
             biased;
             () = life.started.notified() => true,
@@ -196,8 +213,9 @@ impl<M: Message> SingletonInstance<M> {
     async fn serve(&mut self, mut batches: mpsc::UnboundedReceiver<MessageBatch>) {
         while let Some(MessageBatch { fence, stamp, messages, .. }) = batches.recv().await {
             let began = Instant::now();
-            messages.iter().for_each(|message| self.pass(fence, message));
-            self.member.watch_handlers(self.await_empty_mailbox()).await;
+            let calls =
+                messages.iter().map(|message| message.is_call.then(|| self.open_call(fence, message))).collect();
+            self.member.watch_handlers(self.pass_all(&messages, calls)).await;
             // Ask for the next batch, unless the actor has begun to stop on its own.
             if self.actor.get_status() < ActorStatus::Draining {
                 // Size the next batch so that it takes about `BATCH_TIME` at the speed of this one.
@@ -213,7 +231,9 @@ impl<M: Message> SingletonInstance<M> {
 
         // Stop the actor once its mailbox is empty. ractor's `drain` does the same, but is only the fallback, because a
         // draining actor fails when it sends itself a message.
-        if self.member.watch_handlers(self.await_empty_mailbox()).await {
+        let is_empty = self.member.watch_handlers(self.await_empty_mailbox()).await;
+        self.moving.cancel();
+        if is_empty {
             self.actor.stop(None);
         } else {
             let _ = self.actor.drain();
@@ -231,21 +251,70 @@ impl<M: Message> SingletonInstance<M> {
         }
     }
 
-    /// Decodes a message from the log, and puts it into the actor's ractor mailbox. For a call, a tokio task then gives
-    /// the host the reply, or the reason why there is none.
-    fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call, .. }: &ActorMessage) {
-        // `envelope::open` decodes the message and, for a call, puts `port` into it. The actor replies to that port.
-        let (port, reply) = oneshot::channel::<Vec<u8>>();
-        let passed = envelope::open(body, self.member.version, is_call.then(|| port.into()))
-            .map(|message| drop(self.actor.cast(message)));
-        if let Err(why) = &passed {
-            tracing::warn!(%why, "a message for {} is dropped", self.member.kind);
+    /// Passes the messages of a batch to the actor, and waits until it has handled them. `calls` has an item for each.
+    async fn pass_all(&self, messages: &[ActorMessage], calls: Vec<Option<WaitingCall>>) {
+        for (index, (message, call)) in messages.iter().zip(calls).enumerate() {
+            let Some(WaitingCall { reply, deadline, passed }) = call else {
+                let _ = self.pass(message, None);
+                continue;
+            };
+            // A call cannot be taken back out of the actor's mailbox, so it waits here for its turn.
+            if index > 0 {
+                self.await_empty_mailbox().await;
+            }
+            let port = match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
+                _ if passed.is_closed() => continue,
+                Some(Duration::ZERO) => continue,
+                Some(time_left) => (reply, time_left).into(),
+                None => reply.into(),
+            };
+            let _ = passed.send(self.pass(message, Some(port)));
         }
-        if is_call {
-            let (member, life) = (self.member.clone(), self.life.clone());
-            self.replies
-                .spawn(async move { member.tell(HostInput::Reply(fence, id, life.reply(passed, reply).await)) });
-        }
+        self.await_empty_mailbox().await;
+    }
+
+    /// Decodes a message from the log, with `port` for its reply, and puts it into the actor's ractor mailbox.
+    fn pass(&self, message: &ActorMessage, port: Option<EncodedReplyPort>) -> Result<(), ActorFailure> {
+        envelope::open(&message.body, self.member.version, port)
+            .map(|message| drop(self.actor.cast(message)))
+            .inspect_err(|why| tracing::warn!(%why, "a message for {} is dropped", self.member.kind))
+    }
+
+    /// Spawns the task that gives the host the reply to a call, or the reason why there is none. The task ends without
+    /// either if the caller stops waiting, which closes the reply port.
+    fn open_call(&mut self, fence: Fence, &ActorMessage { id, time_left, .. }: &ActorMessage) -> WaitingCall {
+        let ((reply, replied), (passed, was_passed)) = (oneshot::channel(), oneshot::channel());
+        let (member, life, actor) = (self.member.clone(), self.life.clone(), self.actor.get_cell());
+        // Only a cluster that limits the time of calls can record a move.
+        let moving = time_left.map(|_| self.moving.clone());
+        let deadline = time_left.map(|time_left| Instant::now() + time_left);
+        let result = async move {
+            let result: TurnResult = life.clone().reply(was_passed.await.unwrap_or(Ok(())), replied).await;
+            if result.is_ok() || !moving.is_some_and(|moving| moving.is_cancelled()) {
+                return result;
+            }
+            let _ = actor.wait(None).await;
+            if life.has_stopped_in_order() { Err(ActorFailure::Moved) } else { result }
+        };
+        self.replies.spawn(async move {
+            tokio::select! {
+                // After the deadline, the port has closed by its timeout, which is no failure of the actor.
+                result = result => if deadline.is_none_or(|deadline| Instant::now() < deadline) {
+                    member.tell(HostInput::Reply(fence, id, result));
+                },
+                () = await_withdrawal(&member, id) => {}
+            }
+        });
+        WaitingCall { reply, deadline, passed }
+    }
+}
+
+/// Waits until the cluster has dropped a call, because its caller has withdrawn it or its timeout has passed.
+async fn await_withdrawal(member: &HostSession, id: MessageId) {
+    tokio::time::sleep(WATCH_DELAY).await;
+    let query = Query::Actors(ActorQuery::Reply(ActorId::singleton(member.kind.name.clone()), id));
+    if member.request::<ReplyState>(CallWork::Read(query, Consistency::Linearizable)).await != Ok(ReplyState::Unknown) {
+        std::future::pending::<()>().await;
     }
 }
 
@@ -260,6 +329,10 @@ const BATCH_TIME: Duration = Duration::from_millis(50);
 
 /// The greatest factor by which a batch is longer than the last one.
 const GROWTH_MAX: f64 = 4.0;
+
+/// The time after which the host begins to watch whether the caller of an unanswered call still waits. That takes a
+/// query, which most calls do not need.
+const WATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// The time to wait for replies after the end of an actor, which may have given their ports to other tasks.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);

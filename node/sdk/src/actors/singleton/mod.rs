@@ -5,6 +5,7 @@
 
 mod call;
 mod instance;
+mod open_call;
 mod progress;
 mod proxy;
 mod spec;

@@ -8,19 +8,23 @@
 //!
 //! * One write is in flight, so the messages keep their order. Those that arrive meanwhile share the next one.
 //! * A message is not sent again if it may have been stored.
+//! * A call is not sent after its caller has stopped waiting.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use protocol::Revision;
+use bytes::Bytes;
 use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
-use protocol::state::{ActorId, NewMessage, Query, SetId, SetLine, SetRange, ShardQuery};
+use protocol::state::{ActorId, NewMessage, Query, Sent, SetId, SetLine, SetRange, ShardQuery};
+use protocol::{MessageId, Revision};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, Message};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::Singleton;
+use super::open_call::OpenCall;
 use crate::actors::call::ActorRequests;
 use crate::actors::plain::envelope::{self, EncodedReplyPort};
 use crate::client::{Client, ClientInternals as _};
@@ -104,8 +108,12 @@ struct ProxyWriter {
     singleton: ActorId,
 }
 
-/// An encoded message, with the port for its reply if it is a call.
-type ProxyMessage = (NewMessage, Option<EncodedReplyPort>);
+/// An encoded message.
+struct ProxyMessage {
+    body: Bytes,
+    /// For a call, the port for its reply, and the time until which its caller waits.
+    caller: Option<(EncodedReplyPort, Instant)>,
+}
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<M: Message> Actor for Proxy<M> {
@@ -124,9 +132,8 @@ impl<M: Message> Actor for Proxy<M> {
         // `seal` encodes the message, and takes the reply port out of a call.
         match envelope::seal(message, self.version, MAX_ACTOR_VALUE) {
             Ok((body, port)) => {
-                // The cluster stores the reply for as long as the caller waits for it.
-                let keep = port.as_ref().and_then(EncodedReplyPort::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
-                queue.send((NewMessage { body, is_call: port.is_some(), once: None, keep }, port)).await?;
+                let timeout = port.as_ref().and_then(EncodedReplyPort::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
+                queue.send(ProxyMessage { body, caller: port.map(|port| (port, Instant::now() + timeout)) }).await?;
             }
             Err(why) => self.writer.report_loss(1, &why),
         }
@@ -144,12 +151,12 @@ impl ProxyWriter {
     /// Writes the queued messages in batches, until the proxy has dropped the queue.
     async fn run(self, mut queued: mpsc::Receiver<ProxyMessage>) {
         while let Some(first) = queued.recv().await {
-            let (mut bytes, mut batch) = (first.0.size(), vec![first]);
+            let (mut bytes, mut batch) = (first.stored().size(), vec![first]);
             while bytes < MAX_ACTOR_VALUE
                 && batch.len() < MAX_BATCH_MESSAGES
                 && let Ok(next) = queued.try_recv()
             {
-                bytes += next.0.size();
+                bytes += next.stored().size();
                 batch.push(next);
             }
             self.send(batch).await;
@@ -157,24 +164,49 @@ impl ProxyWriter {
     }
 
     /// Stores messages, and waits for the replies in the background. A port that is dropped fails its call.
-    async fn send(&self, batch: Vec<ProxyMessage>) {
-        let messages: Vec<_> = batch.iter().map(|(message, _)| message.clone()).collect();
+    async fn send(&self, mut batch: Vec<ProxyMessage>) {
+        let (mut requests, mut pause) = (self.requests(SEND_MAX), None);
         let ids = loop {
-            match self.requests(SEND_MAX).send(messages.clone()).await {
-                Ok(ids) => break ids,
-                Err(Error::Busy | Error::MailboxFull) => tokio::time::sleep(BUSY_PAUSE).await,
-                Err(why) => return self.report_loss(messages.len(), &why),
+            batch.retain(|message| !message.is_abandoned());
+            if batch.is_empty() {
+                return;
+            }
+            let waited = match requests.offer(batch.iter().map(ProxyMessage::stored).collect()).await {
+                Ok(Sent::Accepted(ids)) => break ids,
+                Ok(Sent::NoHost) => requests.wait_for_host(&mut pause).await,
+                Ok(Sent::MailboxFull) | Err(Error::Busy) => {
+                    tokio::time::sleep(BUSY_PAUSE).await;
+                    requests = self.requests(SEND_MAX);
+                    Ok(())
+                }
+                Err(why) => Err(why),
+            };
+            if let Err(why) = waited {
+                return self.report_loss(batch.len(), &why);
             }
         };
-        for (id, (message, port)) in ids.into_iter().zip(batch) {
-            let Some(port) = port else { continue };
-            let (requests, singleton) = (self.requests(message.keep), self.singleton.kind.clone());
-            tokio::spawn(async move {
-                match requests.reply(id).await {
-                    Ok(reply) => drop(port.send(reply.into())),
-                    Err(why) => tracing::warn!(%why, "a call of {singleton} has failed"),
-                }
-            });
+        for (id, message) in ids.into_iter().zip(batch) {
+            if let Some((port, deadline)) = message.caller {
+                tokio::spawn(self.clone().pass_reply(id, port, deadline));
+            }
+        }
+    }
+
+    /// Passes the reply to a stored call to its port, or withdraws the call when its caller has stopped waiting.
+    async fn pass_reply(self, id: MessageId, port: EncodedReplyPort, deadline: Instant) {
+        let call = OpenCall::new(self.requests(deadline - Instant::now()), std::future::ready(Some(id)));
+        let closed = async {
+            while !port.is_closed() {
+                tokio::time::sleep(CALLER_POLL).await;
+            }
+        };
+        let reply = tokio::select! {
+            reply = call.reply(id) => reply,
+            () = closed => return,
+        };
+        match reply {
+            Ok(reply) => drop(port.send(reply.into())),
+            Err(why) => tracing::warn!(%why, "a call of {} has failed", self.singleton.kind),
         }
     }
 
@@ -186,6 +218,21 @@ impl ProxyWriter {
         tracing::warn!(count, ?why, "messages for {} are dropped", self.singleton.kind);
     }
 }
+
+impl ProxyMessage {
+    /// Returns the message as it is written to the log at this moment.
+    fn stored(&self) -> NewMessage {
+        let keep = self.caller.as_ref().map_or(Duration::ZERO, |(_, deadline)| *deadline - Instant::now());
+        NewMessage { body: self.body.clone(), is_call: self.caller.is_some(), once: None, keep }
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.caller.as_ref().is_some_and(|(port, deadline)| port.is_closed() || *deadline <= Instant::now())
+    }
+}
+
+/// The interval at which an open call checks its caller. ractor's ports offer no way to wait until they close.
+const CALLER_POLL: Duration = Duration::from_millis(100);
 
 /// The time for which messages wait for a quorum, or for a node that offers the singleton.
 const SEND_MAX: Duration = Duration::from_secs(60);
