@@ -30,7 +30,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::sharding::{Endpoint, Request, ShardFrame};
+use protocol::sharding::{Endpoint, ShardFrame};
 use protocol::{NodeId, wire};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -201,7 +201,7 @@ impl Drop for Port {
 
 impl Packet {
     fn is_batch(&self) -> bool {
-        matches!(self.frame, ShardFrame::Request(Request::Deliver(_) | Request::DeliverWith(..)))
+        matches!(&self.frame, ShardFrame::Request(request) if request.batch().is_some())
     }
 }
 

@@ -325,12 +325,14 @@ pub mod actor {
     #[cfg(feature = "ractor-0-16")]
     #[doc(hidden)]
     pub use sdk::actors::plain::derived;
+    #[cfg(feature = "ractor-0-16")]
+    pub use sdk::actors::sharded::{Next, Sharded, ShardedActors, Subscription};
     pub use sdk::actors::{
         ActorError, ActorKind, ActorMethods, Address, Call, CallError, DurableActor, MethodCall, MethodError, Pending,
         Turn,
     };
     #[cfg(feature = "ractor-0-16")]
-    pub use sdk::actors::{plain::ActorCx, sharded::Sharded, sharded::ShardedActors, singleton::Singleton};
+    pub use sdk::actors::{plain::ActorCx, singleton::Singleton};
 }
 
 /// The types that most programs need.

@@ -157,6 +157,12 @@ state::deliberate_bugs! {
     SkipsFormerHolders,
     /// Lets a host of sharded actors take new work while its node is shutting down.
     TakesWorkWhileQuiescing,
+    /// Counts the timeout of a call to a sharded actor from its arrival, however long it has travelled (H22).
+    BeginsLateCalls,
+    /// Lets a subscriber ignore that the events of a sharded actor have skipped an offset (H23).
+    HidesLostEvents,
+    /// Lets a subscriber continue with the next instance of a sharded actor without a gap (H23).
+    ResumesWithoutGap,
     /// Lets archived tasks leave memory as soon as one voter has written them (A1).
     ArchivesOnOneDisk,
     /// Lets a former voter delete its files although the master has not confirmed them (A2).

@@ -52,7 +52,9 @@ impl Shutdown {
     }
 
     pub(super) fn on_packet(&mut self, peer: NodeId, packet: &Packet, own: NodeId) {
-        self.served += u64::from(packet.to.node != own || matches!(packet.frame, ShardFrame::Request(_)));
+        // Events and renewals never stop, and their subscribers cope with a loss.
+        let is_served = packet.to.node != own || matches!(packet.frame, ShardFrame::Request(_));
+        self.served += u64::from(is_served && !packet.frame.is_of_feeds());
         if packet.is_batch() {
             self.batch_sources.insert(peer);
         }

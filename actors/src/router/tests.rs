@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 
 use protocol::Fence;
-use protocol::sharding::{Batch, Message, Response};
+use protocol::sharding::{Batch, Message, Request, Response};
 
 use super::*;
 use crate::links::memory::Hub;

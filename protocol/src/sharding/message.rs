@@ -3,7 +3,7 @@
 //! A sender sends the messages for one actor in a *batch*. The host *settles* the batch when it reports what became of
 //! its messages. A *call* is a message whose sender waits for a reply, and a *cast* is one without a reply.
 //!
-//! For example, a sender has a cast and a call for the actor `cart-7`. It sends both in one `Request::DeliverWith`. The
+//! For example, a sender has a cast and a call for the actor `cart-7`. It sends both in one `Request::DeliverTimed`. The
 //! host responds with a `Response::Reply` for the call, and with `Response::Settled` for the batch. If the responses
 //! take long, the sender checks with `Request::Ask` that the host still knows the batch.
 
@@ -48,7 +48,7 @@ pub enum Request {
         /// The ids of unsettled batches and unanswered calls.
         open: Vec<u64>,
     },
-    /// Messages for one actor.
+    /// Messages for one actor, below cluster version 12.
     DeliverWith(Batch, Callers),
     /// Tells a host that the shard of one of its grants has a later holder, and asks it to give up a key. Answered with
     /// [`Response::Vacated`], or with [`Response::Retry`] while the key's actor runs. Since version 12.
@@ -60,6 +60,37 @@ pub enum Request {
         /// The key.
         key: Arc<str>,
     },
+    /// Messages for one actor, from cluster version 12 on. The host's clock had certainly reached this reading when the
+    /// batch left, so the host can tell that a call may have timed out on its way.
+    DeliverTimed(Batch, Callers, Duration),
+    /// The callers of these calls have stopped waiting. Answered with [`Response::Unknown`].
+    Cancel {
+        /// The id of the request.
+        id: u64,
+        /// The ids of the calls.
+        calls: Vec<u64>,
+    },
+    /// Calls that the host answers itself, once their actor runs. Each opens a *feed*, which has the call's id and
+    /// carries the events of that instance to the sender.
+    Subscribe(Batch, Callers),
+    /// Keeps feeds open. Answered with [`Response::Renewed`], and with [`Response::Ended`] for each unknown feed.
+    Renew {
+        /// The id of the request. Renewals have a counter of their own.
+        id: u64,
+        /// The feeds.
+        feeds: Vec<Renewal>,
+    },
+}
+
+/// The state of a feed at the process that receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renewal {
+    /// The id of the feed.
+    pub feed: u64,
+    /// The number of subscribers that share it. Zero releases the feed.
+    pub subscribers: u32,
+    /// The offset of the next event that the process expects.
+    pub received: u64,
 }
 
 /// The facts about the callers that wait for a batch.
@@ -138,6 +169,26 @@ pub enum Response {
     },
     /// The key of the request with this id has no actor under the grant with this fence, and will never have one again.
     Vacated(u64, Fence),
+    /// A reading of the host's clock, for the next [`Request::DeliverTimed`].
+    Clock(Duration),
+    /// An event that an actor has published.
+    Event {
+        /// The id of the feed.
+        feed: u64,
+        /// The size of the feed's earlier events, where each that the host has skipped counts as one byte.
+        offset: u64,
+        /// The encoded event, at most [`MESSAGE_MAX`] bytes.
+        body: Bytes,
+    },
+    /// The host has renewed these feeds.
+    Renewed {
+        /// The id of the request.
+        question: u64,
+        /// The id of each feed, and the offset of its next event.
+        offsets: Vec<(u64, u64)>,
+    },
+    /// The feed with this id has ended.
+    Ended(u64),
 }
 
 /// The reason why a message was not handled, or a call got no reply.
@@ -163,6 +214,22 @@ pub enum DeliveryFailure {
     Actor(ActorFailure),
     /// The actor has not seen the message, because its start has failed for this reason.
     NotStarted(String),
+    /// The actor has taken the call, and has stopped for a move before it replied.
+    Moved,
+}
+
+impl Request {
+    /// Returns the batch, if the request has one.
+    #[must_use]
+    pub fn batch(&self) -> Option<&Batch> {
+        match self {
+            Self::Deliver(batch)
+            | Self::DeliverWith(batch, _)
+            | Self::DeliverTimed(batch, ..)
+            | Self::Subscribe(batch, _) => Some(batch),
+            _ => None,
+        }
+    }
 }
 
 impl ShardFrame {
@@ -170,12 +237,27 @@ impl ShardFrame {
     #[must_use]
     pub fn bounce(self) -> Option<Self> {
         let response = match self {
-            Self::Request(Request::Deliver(batch) | Request::DeliverWith(batch, _)) => Response::Retry(batch.id),
             Self::Request(Request::Vacate { id, .. }) => Response::Retry(id),
             Self::Request(Request::Ask { id, open }) => Response::Unknown { question: id, ids: open },
+            Self::Request(Request::Renew { feeds, .. }) => {
+                return Some(Self::Responses(feeds.iter().map(|renewal| Response::Ended(renewal.feed)).collect()));
+            }
+            // A cancellation gets no response, so that its sender repeats it.
+            Self::Request(request) => Response::Retry(request.batch()?.id),
             Self::Responses(_) => return None,
         };
         Some(Self::Responses(vec![response]))
+    }
+
+    /// Returns true if the frame only serves feeds that are open. Its loss costs at most a gap.
+    #[must_use]
+    pub fn is_of_feeds(&self) -> bool {
+        match self {
+            Self::Request(request) => matches!(request, Request::Renew { .. }),
+            Self::Responses(all) => {
+                all.iter().all(|it| matches!(it, Response::Event { .. } | Response::Renewed { .. }))
+            }
+        }
     }
 }
 
@@ -197,17 +279,24 @@ impl Response {
     /// Returns an estimate of the encoded size, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Reply(_, Ok(reply)) => OVERHEAD + reply.len(),
+            Self::Reply(_, Ok(body)) | Self::Event { body, .. } => OVERHEAD + body.len(),
             // An id takes up to about nine bytes. A failure may carry a message, so it gets a generous allowance.
             Self::Unknown { ids, .. } => OVERHEAD + 9 * ids.len(),
+            Self::Renewed { offsets, .. } => OVERHEAD + 18 * offsets.len(),
             Self::Reply(_, Err(_)) | Self::Rejected(..) => 16 * OVERHEAD,
             Self::Settled { failed, .. } => OVERHEAD + 16 * OVERHEAD * failed.len(),
             Self::Handled(_) | Self::Interrupted(_) | Self::Retry(_) | Self::Vacated(..) => OVERHEAD,
+            Self::Clock(_) | Self::Ended(_) => OVERHEAD,
         }
     }
 }
 
-/// The largest message or reply, in bytes, encoded.
+/// Returns the size with which an event counts in offsets and buffers, in bytes.
+pub(super) fn event_size(body: &Bytes) -> u64 {
+    (OVERHEAD + body.len()) as u64
+}
+
+/// The largest message, reply or event, in bytes, encoded.
 pub const MESSAGE_MAX: usize = 1024 * 1024;
 
 /// The time for which a message without a caller waits for an actor that makes no progress. Behind a backlog that is

@@ -14,6 +14,8 @@
 //! 5. If a batch stays unsettled, the sender asks about it. A batch that the host does not know, or whose host does
 //!    not answer, is given up: it may or may not have been handled.
 //!
+//! An actor can also publish events, which its host sends to the [`Subscriptions`] of other processes.
+//!
 //! The network may lose and reorder frames, because it may relay them through other nodes. It never duplicates a frame.
 //!
 //! # Invariants
@@ -29,17 +31,22 @@
 //! * An instance that follows a failed or killed one has a greater fencing token. The
 //!   condition `held` accepts the token of every instance until the grant of its shard ends (H19).
 //! * A key that moves waits only for its own actor, and shards that move do not wait for each other (H20).
+//! * A host begins no call after its timeout, and closes the reply port of a call that is cancelled (H22).
+//! * A subscriber gets each event once and in order, or a gap (H23).
 
 mod host;
 mod message;
 mod placement;
 mod sender;
+mod subscriber;
 #[cfg(test)]
 mod tests;
 
 pub use host::{HostSettings, InstanceEnd, MessageOutcome, Passed, ShardHost, ShardHostInput, ShardHostOrder, Trouble};
 pub use message::{
-    Batch, CAST_TIMEOUT, Callers, DeliveryFailure, Endpoint, MESSAGE_MAX, Message, Request, Response, ShardFrame,
+    Batch, CAST_TIMEOUT, Callers, DeliveryFailure, Endpoint, MESSAGE_MAX, Message, Renewal, Request, Response,
+    ShardFrame,
 };
 pub use placement::ShardPlacement;
 pub use sender::{MessageToSend, SenderInput, SenderOrder, ShardSender};
+pub use subscriber::{Next, SubscriberId, SubscriberOrder, Subscriptions};

@@ -61,6 +61,14 @@ pub(super) async fn read(client: &Client, consistency: Consistency, timeout: Dur
     Ok(seen.get().unwrap_or(Version::FLOOR))
 }
 
+#[cfg(feature = "ractor-0-16")]
+impl Client {
+    /// Returns an error unless the cluster has this version. This is for messages that bypass the log.
+    pub(crate) async fn require_version(&self, needed: Version) -> Result<(), Error> {
+        if read(self, self.consistency, self.timeout).await? >= needed { Ok(()) } else { Err(too_low(needed)) }
+    }
+}
+
 fn too_low(needed: Version) -> Error {
     Error::Invalid(format!(
         "this needs cluster version {needed}; the version rises when all voters are up, and all nodes run this release"

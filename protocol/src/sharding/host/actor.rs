@@ -28,6 +28,9 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use super::feeds::Feeds;
 use super::queue::{QueuedBatch, WaitingMessage};
 use super::responses::Responses;
 use super::shard::HostedShard;
@@ -90,6 +93,7 @@ pub(super) struct HostContext<'a> {
     pub(super) settings: &'a HostSettings,
     pub(super) shard: &'a mut HostedShard,
     pub(super) responses: &'a mut Responses,
+    pub(super) feeds: &'a mut Feeds,
     pub(super) orders: &'a mut Vec<ShardHostOrder>,
 }
 
@@ -147,7 +151,7 @@ impl HostedActor {
     pub(super) fn enqueue(&mut self, batch: QueuedBatch, cx: &mut HostContext<'_>) {
         // Note that the sender expects a response for the batch, and one for each call in it.
         for id in batch.waiting_calls().chain([batch.id]) {
-            cx.responses.open(batch.from, id, cx.key);
+            cx.responses.open(batch.from, id, cx.key, id != batch.id);
         }
         self.bytes += batch.size;
         self.queue.push_back(batch);
@@ -211,6 +215,10 @@ impl HostedActor {
         };
         let (waiting, mut batch) = *handling;
         self.last_used = cx.now;
+        if outcome == MessageOutcome::Postponed {
+            batch.put_back(waiting);
+            return self.queue.push_front(batch);
+        }
         if outcome != MessageOutcome::NotTaken {
             (instance.has_taken_message, self.failed_starts, self.has_warned) = (true, None, false);
         }
@@ -297,13 +305,25 @@ impl HostedActor {
                 self.settle(batch, cx);
                 continue;
             };
-            if next.has_expired(cx.now) {
+            let is_cancelled = next.message.is_call && cx.responses.key_of(batch.from, next.message.id).is_none();
+            if is_cancelled || next.has_expired(cx.now) {
                 batch.fail(next.message.id, DeliveryFailure::Expired);
                 cx.fail_call(&batch, next.message.id, DeliveryFailure::Expired);
                 self.queue.push_front(batch);
                 continue;
             }
+            if batch.is_in_doubt(&next, cx.now) {
+                batch.put_back(next);
+                self.settle(batch, cx);
+                continue;
+            }
             let instance = self.instance.as_mut().expect("the instance is idle");
+            if batch.is_subscription {
+                (instance.has_taken_message, self.failed_starts) = (true, None);
+                cx.open_feed(batch.from, next.message.id);
+                self.queue.push_front(batch);
+                continue;
+            }
             // The instance takes on the depth of the batch, so it moves in the shard's counts.
             cx.shard.remove_instance(mem::replace(&mut instance.depth, batch.depth));
             cx.shard.add_instance(batch.depth);
@@ -367,6 +387,13 @@ impl InstanceRecord {
 }
 
 impl HostContext<'_> {
+    /// Answers a call that subscribes to the present instance.
+    fn open_feed(&mut self, to: Endpoint, id: u64) {
+        self.feeds.open(self.key, to, id, self.orders);
+        self.responses.close(to, id);
+        self.responses.reply(to, id, Ok(Bytes::new()));
+    }
+
     /// Reports a failure to a caller immediately, because the batch of its call may not be settled for a long time.
     fn fail_call(&mut self, batch: &QueuedBatch, id: u64, why: DeliveryFailure) {
         // `close` returns `None` if the call needs no further response.

@@ -32,6 +32,7 @@
 //!   `RESERVE_BYTES`.
 
 mod actor;
+mod feeds;
 mod queue;
 mod responses;
 mod shard;
@@ -43,8 +44,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::actor::{HostContext, HostedActor};
-use self::queue::QueuedBatch;
-use self::responses::Responses;
+use self::feeds::Feeds;
+use self::queue::{Arrival, QueuedBatch, is_in_doubt};
+use self::responses::{REVIEW, Responses};
 use self::shard::HostedShard;
 pub use self::types::*;
 use super::message::{Batch, Callers, DeliveryFailure, Endpoint, Request, Response};
@@ -67,6 +69,7 @@ pub struct ShardHost {
     /// start.
     waiting: BTreeSet<Arc<str>>,
     responses: Responses,
+    feeds: Feeds,
     /// The id of this node, between [`ShardHostInput::Quiesce`] and [`ShardHostInput::Reopen`].
     quiescing_node: Option<NodeId>,
     /// True once the host gives up all its shards, including those that it is granted later.
@@ -79,6 +82,10 @@ pub struct ShardHost {
     sweep_at: Nanos,
     /// The time at which the `waiting` keys are tried again.
     retry_at: Option<Nanos>,
+    /// The time of the next search for silent senders and subscribers, while there are any.
+    review_at: Option<Nanos>,
+    /// The time at which the latest events are sent.
+    events_at: Option<Nanos>,
     /// One of the actors that made no progress at the last sweep.
     trouble: Option<(Arc<str>, Trouble)>,
     orders: Vec<ShardHostOrder>,
@@ -97,12 +104,15 @@ impl ShardHost {
             actors: BTreeMap::new(),
             waiting: BTreeSet::new(),
             responses: Responses::default(),
+            feeds: Feeds::default(),
             quiescing_node: None,
             is_closed: false,
             is_aborted: false,
             bytes: 0,
             sweep_at: now,
             retry_at: None,
+            review_at: None,
+            events_at: None,
             trouble: None,
             orders: Vec::new(),
             released: Vec::new(),
@@ -119,6 +129,7 @@ impl ShardHost {
             ShardHostInput::Close => self.close(now),
             ShardHostInput::Abort => {
                 (self.is_closed, self.is_aborted) = (true, true);
+                self.feeds.end_all(&mut self.responses);
                 self.shards.values_mut().for_each(|shard| shard.revoked_at = shard.revoked_at.or(Some(now)));
                 Vec::from_iter(self.actors.keys().cloned())
                     .iter()
@@ -128,7 +139,20 @@ impl ShardHost {
                 self.responses.send(from, Response::Retry(batch.id))
             }
             ShardHostInput::Request(from, Request::DeliverWith(batch, callers)) => {
-                self.on_batch(now, from, batch, callers);
+                self.on_batch(now, from, batch, callers, Arrival::Messages(Duration::ZERO));
+            }
+            ShardHostInput::Request(from, Request::DeliverTimed(batch, callers, left_after)) => {
+                self.on_timed_batch(now, from, batch, callers, left_after);
+            }
+            ShardHostInput::Request(from, Request::Subscribe(batch, callers)) => {
+                self.on_batch(now, from, batch, callers, Arrival::Subscriptions);
+            }
+            ShardHostInput::Request(from, Request::Renew { id, feeds }) => {
+                self.feeds.renew((from, id), feeds, &mut self.responses, &mut self.orders);
+            }
+            ShardHostInput::Request(from, Request::Cancel { id, calls }) => {
+                self.responses.cancel(from, &calls, &mut self.orders);
+                self.on_question(now, from, id, calls);
             }
             ShardHostInput::Request(from, Request::Ask { id, open }) => self.on_question(now, from, id, open),
             ShardHostInput::Request(from, Request::Vacate { id, grant, key }) => {
@@ -141,10 +165,25 @@ impl ShardHost {
             ShardHostInput::Replied(from, id, outcome) => {
                 let Some(key) = self.responses.close(from, id) else { return };
                 self.actors.entry(key).and_modify(|actor| actor.last_used = now);
-                self.responses.send(from, Response::Reply(id, outcome));
+                self.responses.reply(from, id, outcome);
             }
-            ShardHostInput::Stopped(key, end) => self.update(now, &key, |actor, cx| actor.on_stopped(end, cx)),
+            ShardHostInput::Stopped(key, end) => {
+                self.feeds.end(&key, &mut self.responses);
+                self.update(now, &key, |actor, cx| actor.on_stopped(end, cx));
+            }
+            ShardHostInput::Published(key, event) => {
+                self.feeds.publish(&key, event.as_ref(), &mut self.responses);
+                self.events_at.get_or_insert(now + EVENT_DELAY);
+            }
             ShardHostInput::Tick => {
+                if self.events_at.take_if(|at| *at <= now).is_some() {
+                    self.responses.release_held();
+                }
+                if self.review_at.is_some_and(|at| at <= now) {
+                    self.responses.review(&mut self.orders);
+                    self.feeds.review(&mut self.orders);
+                    self.review_at = (self.owes_responses() || !self.feeds.is_empty()).then(|| now + REVIEW);
+                }
                 if self.retry_at.is_some_and(|at| at <= now) {
                     self.start_waiting(now);
                 }
@@ -167,13 +206,19 @@ impl ShardHost {
     /// Returns the time of the next [`ShardHostInput::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
-        self.retry_at.map_or(self.sweep_at, |at| at.min(self.sweep_at))
+        [self.retry_at, self.review_at, self.events_at].into_iter().flatten().fold(self.sweep_at, Nanos::min)
     }
 
     /// Returns the number of keys that have an instance, or wait for one.
     #[must_use]
     pub fn actors(&self) -> usize {
         self.actors.len()
+    }
+
+    /// Returns true if the actor with this key has to stop, because it moves to another host.
+    #[must_use]
+    pub fn is_moving(&self, key: &str) -> bool {
+        self.actors.get(key).is_some_and(|actor| self.shards[&actor.grant].revoked_at.is_some())
     }
 
     /// Returns true if a sender waits for a response.
@@ -259,16 +304,35 @@ impl ShardHost {
         }
     }
 
+    /// Handles a batch that has left its sender after this host's clock showed `left_after`.
+    fn on_timed_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Callers, left_after: Duration) {
+        let clock = now.since(Nanos(0));
+        let travel = if is_on(Bug::BeginsLateCalls) { Duration::ZERO } else { clock.saturating_sub(left_after) };
+        // The sender gets a new reading long before the age of its last one puts calls in doubt.
+        let needs_reading = callers.timeouts.iter().any(|timeout| *timeout / 8 < travel);
+        let first_timeout = callers.timeouts.first().filter(|_| batch.messages.first().is_some_and(|it| it.is_call));
+        if first_timeout.is_some_and(|timeout| is_in_doubt(*timeout, travel)) {
+            self.responses.send(from, Response::Retry(batch.id));
+        } else {
+            self.responses.note_v12(from);
+            self.on_batch(now, from, batch, callers, Arrival::Messages(travel));
+        }
+        if needs_reading {
+            self.responses.send(from, Response::Clock(clock));
+        }
+    }
+
     /// Queues a batch, or refuses it. `callers` has the depth and the timeouts of the calls that wait for it.
-    fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Callers) {
+    fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Callers, arrival: Arrival) {
+        self.review_at.get_or_insert(now + REVIEW);
         // A batch must not run if a later request has overtaken it, because its sender may have given it up and sent
         // later messages. If the sender still wants the batch, the refusal makes it send the batch again.
         let is_overtaken = !self.responses.note_request(now, from, batch.id);
         let depth = callers.depth;
         match if is_overtaken { Err(Response::Retry(batch.id)) } else { self.admit(now, from, &batch, depth) } {
             Ok(()) => {
-                let key = batch.key.clone();
-                self.update(now, &key, |actor, cx| actor.enqueue(QueuedBatch::new(now, from, batch, callers), cx));
+                let (key, batch) = (batch.key.clone(), QueuedBatch::new(now, from, batch, callers, arrival));
+                self.update(now, &key, |actor, cx| actor.enqueue(batch, cx));
             }
             Err(refusal) => self.responses.send(from, refusal),
         }
@@ -348,7 +412,8 @@ impl ShardHost {
         let (grant, bytes_before) = (actor.grant, actor.bytes);
         let shard = self.shards.get_mut(&grant).expect("a shard is kept as long as its keys");
         let (was_spent, responses, orders) = (shard.is_token_spent, &mut self.responses, &mut self.orders);
-        let cx = &mut HostContext { now, key, settings: &self.settings, shard, responses, orders };
+        let cx =
+            &mut HostContext { now, key, settings: &self.settings, shard, responses, feeds: &mut self.feeds, orders };
         change(actor, cx);
         // If the change has spent the shard's token, ask for the next one. A revoked shard needs it, too, because its
         // handlers may still call its other keys.
@@ -380,10 +445,14 @@ impl ShardHost {
     }
 
     fn sweep(&mut self, now: Nanos) {
-        let Self { settings, shards, responses, orders, .. } = self;
+        let Self { settings, shards, responses, feeds, orders, .. } = self;
         for (key, actor) in &mut self.actors {
             let shard = shards.get_mut(&actor.grant).expect("a shard is kept as long as its keys");
-            actor.sweep(&mut HostContext { now, key, settings, shard, responses, orders });
+            // An actor is not idle while it has subscribers.
+            if feeds.has_subscribers(key) {
+                actor.last_used = now;
+            }
+            actor.sweep(&mut HostContext { now, key, settings, shard, responses, feeds, orders });
         }
         self.trouble = self.actors.iter().find_map(|(key, actor)| actor.trouble(now).map(|it| (key.clone(), it)));
         self.responses.forget_silent_senders(now);
@@ -401,6 +470,10 @@ const TOTAL_BYTES: usize = 64 << 20;
 /// The size of each of two reserves beyond that, for actors without a backlog. Only small batches get the second one.
 const RESERVE_BYTES: usize = 32 << 20;
 const SMALL_BATCH_BYTES: usize = 64 << 10;
+
+/// The time for which an event waits. A burst of events then shares frames and wakes each subscriber once, and the reply
+/// to the call that has published the event does not compete with these subscribers for a CPU.
+const EVENT_DELAY: Duration = Duration::from_millis(1);
 
 /// The shortest interval between two searches for keys whose pause has ended.
 const RETRY_MIN: Duration = Duration::from_millis(50);

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::profile::shortened;
 use crate::sharding::message::{Batch, Callers, DeliveryFailure, Endpoint, Message, Response};
 use crate::types::Nanos;
 
@@ -21,11 +22,23 @@ pub(super) struct QueuedBatch {
     /// The greatest depth of its calls, and of the calls behind it at the sender. A call from outside of an actor has
     /// the depth zero, and a call from a handler is one deeper than the message that is being handled.
     pub(super) depth: u8,
+    /// True if its calls open feeds, and are not passed to the actor.
+    pub(super) is_subscription: bool,
+    /// The longest time for which it may have travelled.
+    travel: Duration,
     /// The number of messages with which it arrived.
     len: usize,
     waiting: VecDeque<WaitingMessage>,
     /// The ids of the messages that have failed, with the reasons.
     failed: Vec<(u64, DeliveryFailure)>,
+}
+
+/// The kind of request in which a batch has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Arrival {
+    /// Messages that have travelled for at most this time.
+    Messages(Duration),
+    Subscriptions,
 }
 
 /// A message that the actor has not taken.
@@ -34,13 +47,13 @@ pub(super) struct WaitingMessage {
     pub(super) message: Message,
     /// Its index in the batch as it arrived.
     position: usize,
-    /// The time at which the caller gives up, if the sender has told it.
+    /// The latest time at which the caller gives up, if the sender has told it.
     deadline: Option<Nanos>,
 }
 
 impl QueuedBatch {
     /// Queues a batch that has just arrived.
-    pub(super) fn new(now: Nanos, from: Endpoint, batch: Batch, callers: Callers) -> Self {
+    pub(super) fn new(now: Nanos, from: Endpoint, batch: Batch, callers: Callers, arrival: Arrival) -> Self {
         let size = batch.size().max(1);
         let Callers { depth, timeouts } = callers;
         // `timeouts` has one entry for each call, and none for one-way messages.
@@ -49,7 +62,26 @@ impl QueuedBatch {
             let timeout = message.is_call.then(|| timeouts.next()).flatten();
             WaitingMessage { message, position, deadline: timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX)) }
         }));
-        Self { from, id: batch.id, size, depth, len: waiting.len(), waiting, failed: Vec::new() }
+        let (is_subscription, travel) = match arrival {
+            Arrival::Messages(travel) => (false, travel),
+            Arrival::Subscriptions => (true, Duration::ZERO),
+        };
+        Self {
+            from,
+            id: batch.id,
+            size,
+            depth,
+            is_subscription,
+            travel,
+            len: waiting.len(),
+            waiting,
+            failed: Vec::new(),
+        }
+    }
+
+    /// Returns true if the caller of this message may or may not have timed out. Only the sender can decide that.
+    pub(super) fn is_in_doubt(&self, message: &WaitingMessage, now: Nanos) -> bool {
+        message.timeout(now).is_some_and(|left| is_in_doubt(left, self.travel))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -116,6 +148,11 @@ impl WaitingMessage {
     pub(super) fn has_expired(&self, now: Nanos) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
+}
+
+/// Returns true if a call with this much time left may have timed out while it travelled, but has not certainly done so.
+pub(super) fn is_in_doubt(left: Duration, travel: Duration) -> bool {
+    !left.is_zero() && shortened(left) < travel
 }
 
 /// The longest timeout that a host accepts from the network.

@@ -71,6 +71,8 @@ pub enum ShardHostInput {
     Replied(Endpoint, u64, Result<Bytes, DeliveryFailure>),
     /// The instance with this key has ended. A message without a [`Self::Finished`] has not reached it.
     Stopped(Arc<str>, InstanceEnd),
+    /// The instance with this key has published an event. `None` stands for events that the driver has dropped.
+    Published(Arc<str>, Option<Bytes>),
     /// Time has passed.
     Tick,
 }
@@ -86,6 +88,8 @@ pub enum MessageOutcome {
     Interrupted,
     /// The instance is ending, and has not seen the message.
     NotTaken,
+    /// The instance was busy with messages of its own, and has not seen the message. It is ready for it now.
+    Postponed,
 }
 
 /// The way in which an instance has ended.
@@ -125,6 +129,10 @@ pub enum ShardHostOrder {
     /// Ask the cluster for a greater fencing token under this grant, and pass it back as [`ShardHostInput::Token`]. If
     /// the grant has ended or has a successor, no input follows.
     NextToken(Fence),
+    /// Close the reply port of the call with this sender and this id, if the call was passed to an instance.
+    ClosePort(Endpoint, u64),
+    /// Tell the instance with this key how many subscribers it has. A new instance has none.
+    Subscribers(Arc<str>, usize),
     /// Send responses to a sender.
     Respond(Endpoint, Vec<Response>),
 }

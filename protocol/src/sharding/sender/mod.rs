@@ -29,6 +29,7 @@
 //! * A host that was given up gets no batch until it responds again, so its silence costs one batch for each key.
 //! * The buffered and unsettled messages take at most [`HANDLER_CAPACITY`].
 
+mod callers;
 mod handover;
 mod lane;
 
@@ -39,19 +40,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::callers::HostClock;
 use self::lane::{Buffered, KeyLane, LaneTotals};
 use super::message::{Batch, Callers, DeliveryFailure, Endpoint, Message, Request, Response};
 use super::placement::{ShardOwner, ShardPlacement};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::CollectTree as _;
 use crate::types::{Nanos, NodeId};
+use crate::version::Version;
 
 /// The sender. Its driver calls [`ShardSender::step`] with [`SenderInput::Tick`] at [`ShardSender::next_deadline`].
 #[derive(Debug, Default)]
 pub struct ShardSender {
     /// The version of the application's message type.
     version: u32,
+    cluster_version: Option<Version>,
     placement: Option<ShardPlacement>,
+    clocks: BTreeMap<Endpoint, HostClock>,
     last_id: u64,
     /// The keys that have messages.
     lanes: BTreeMap<Arc<str>, KeyLane>,
@@ -94,6 +99,10 @@ pub enum SenderInput {
     /// The node is running out of time to shut down. From now on, the calls of handlers fail if no host takes them, so
     /// that these handlers can finish before they are killed.
     Hurry,
+    /// The cluster has reached this version.
+    Version(Version),
+    /// The caller of the call with this key and this id has stopped waiting. The call still gets an outcome.
+    Cancel(Arc<str>, u64),
     /// Time has passed.
     Tick,
 }
@@ -131,6 +140,7 @@ struct ActorCall {
     key: Arc<str>,
     batch: u64,
     deadline: Nanos,
+    is_cancelled: bool,
 }
 
 type SenderOrders = Vec<SenderOrder>;
@@ -239,6 +249,7 @@ impl ShardSender {
             SenderInput::Placed(placement) => {
                 // A host that is missing from the new placement may have died, so ask it without waiting for a review.
                 self.ask(|host| !placement.hosts.contains(host), self.last_id, orders);
+                self.clocks.retain(|host, _| placement.hosts.contains(host));
                 self.placement = Some(placement);
                 self.retry_stalled(now, orders);
             }
@@ -251,6 +262,8 @@ impl ShardSender {
             }
             SenderInput::Disconnected(node) => self.ask(|host| host.node == node, self.last_id, orders),
             SenderInput::Hurry => self.is_shutdown_urgent = true,
+            SenderInput::Version(version) => self.cluster_version = Some(version),
+            SenderInput::Cancel(key, id) => self.cancel(&key, id, orders),
             SenderInput::Tick => {
                 if self.retry_at.is_some_and(|at| at <= now) {
                     self.retry_stalled(now, orders);
@@ -294,13 +307,16 @@ impl ShardSender {
         let id = self.next_id();
         let (owed, mut timeouts) = (self.hosts.entry(host).or_default(), Vec::new());
         for call in messages.iter().filter(|it| it.message.is_call) {
-            owed.calls.insert(call.message.id, ActorCall { key: key.clone(), batch: id, deadline: call.deadline });
+            owed.calls.insert(
+                call.message.id,
+                ActorCall { key: key.clone(), batch: id, deadline: call.deadline, is_cancelled: false },
+            );
             timeouts.push(call.deadline.since(now));
         }
         let copies = messages.iter().map(|it| it.message.clone()).collect();
         owed.batches.insert(id, BatchInFlight { key: key.clone(), messages });
         let batch = Batch { id, fence, version: self.version, key: key.clone(), messages: copies };
-        orders.push(SenderOrder::Send(host, Request::DeliverWith(batch, Callers { depth, timeouts })));
+        orders.push(SenderOrder::Send(host, self.delivery(now, host, batch, Callers { depth, timeouts })));
     }
 
     fn on_response(&mut self, now: Nanos, host: Endpoint, response: Response, orders: &mut SenderOrders) {
@@ -326,7 +342,8 @@ impl ShardSender {
                 self.settle(now, (host, batch), done as usize, |message| failed.remove(&message.id), orders);
             }
             Response::Vacated(id, grant) => self.on_vacated(now, host, id, grant, orders),
-            Response::Interrupted(_) => {}
+            Response::Clock(reading) => self.on_clock(now, host, reading),
+            Response::Interrupted(_) | Response::Event { .. } | Response::Renewed { .. } | Response::Ended(_) => {}
             // The batch has not reached the actor, and must not be sent again, so all its messages fail.
             Response::Rejected(id, why) => self.settle(now, (host, id), ALL_DONE, |_| Some(why.clone()), orders),
             Response::Reply(id, outcome) => {
@@ -382,6 +399,9 @@ impl ShardSender {
         for (position, buffered) in messages.into_iter().enumerate() {
             let (Message { id, is_call, .. }, why) = (&buffered.message, failure(&buffered.message));
             let has_reached_actor = position < done && why.is_none();
+            // A cancelled call is not sent again.
+            let is_cancelled = !has_reached_actor && owed.calls.get(id).is_some_and(|call| call.is_cancelled);
+            let why = why.or(is_cancelled.then_some(DeliveryFailure::Expired));
             // Any other message must be sent again or reported as failed. If it is a call, the host owes no reply any
             // more, so it is removed from `owed.calls`. If it is missing there, its caller already has an outcome, and
             // must not get a second one.
@@ -459,6 +479,7 @@ impl ShardSender {
             self.give_up(now, host, ids, orders);
         }
 
+        self.repeat_cancels(orders);
         self.ask(|_| true, self.last_id_at_review, orders);
         self.last_id_at_review = self.last_id;
         self.review_at = (!self.lanes.is_empty() || !self.hosts.is_empty()).then(|| now + REVIEW);

@@ -28,6 +28,16 @@ pub(super) enum Law {
     HeldTokens,
     /// A host that has quiesced begins no handler, except for the calls that other handlers make.
     QuietAfterQuiescing,
+    /// No call begins after its timeout.
+    NoLateCall,
+    /// While the links work, the port of a cancelled call closes.
+    ClosedPorts,
+    /// A subscriber gets each event once and in order, or a gap after it.
+    EventsOrGap,
+    /// While the links work, a subscriber that keeps up gets a gap only for a new instance.
+    NoNeedlessGap,
+    /// An actor with subscribers stops only for a move. After the faults, it runs and knows their number.
+    LiveSubscriptions,
     /// In the end, each call has had one outcome, the buffers are empty, and all actors have stopped.
     AllEnds,
 }

@@ -1,8 +1,10 @@
 //! The laws of sharded actors, in a simulated cluster, and scripts for the rules that the laws rest on.
 
+mod callers;
 mod cluster;
 mod laws;
 mod scripts;
+mod subscriptions;
 mod world;
 
 use self::laws::Law;

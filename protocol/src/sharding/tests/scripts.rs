@@ -9,16 +9,16 @@ use crate::sharding::*;
 use crate::state::{ShardAction, shard_of};
 use crate::types::{Fence, Nanos, NodeId, SessionId};
 
-struct Script {
-    now: Nanos,
-    cluster: Cluster,
-    session: SessionId,
-    host: ShardHost,
-    sender: ShardSender,
+pub(super) struct Script {
+    pub(super) now: Nanos,
+    pub(super) cluster: Cluster,
+    pub(super) session: SessionId,
+    pub(super) host: ShardHost,
+    pub(super) sender: ShardSender,
 }
 
 impl Script {
-    fn new(settings: HostSettings) -> Self {
+    pub(super) fn new(settings: HostSettings) -> Self {
         let (now, mut cluster) = (Nanos(0), Cluster::default());
         let session = cluster.join();
         let mut script =
@@ -28,74 +28,74 @@ impl Script {
         script
     }
 
-    fn show_holding(&mut self) -> Vec<ShardHostOrder> {
+    pub(super) fn show_holding(&mut self) -> Vec<ShardHostOrder> {
         self.tell_host(ShardHostInput::Holding(self.cluster.set().members[0].holding.clone()))
     }
 
-    fn show_placement(&mut self) -> Vec<SenderOrder> {
+    pub(super) fn show_placement(&mut self) -> Vec<SenderOrder> {
         self.tell_sender(SenderInput::Placed(placement(&self.cluster.set())))
     }
 
     /// Lets the cluster apply a change of the host's session, and shows the host the result.
-    fn change(&mut self, action: ShardAction) -> Vec<ShardHostOrder> {
+    pub(super) fn change(&mut self, action: ShardAction) -> Vec<ShardHostOrder> {
         self.cluster.change(self.session, action);
         self.show_holding()
     }
 
-    fn submit(&mut self, key: &str, len: usize, call_depth: Option<u8>) -> Vec<SenderOrder> {
+    pub(super) fn submit(&mut self, key: &str, len: usize, call_depth: Option<u8>) -> Vec<SenderOrder> {
         let (submission, mut orders) =
             (MessageToSend { body: vec![0; len].into(), call_depth, timeout: TIMEOUT }, Vec::new());
         self.sender.submit(self.now, &key.into(), submission, &mut orders);
         orders
     }
 
-    fn batch(&mut self, key: &str) -> Batch {
+    pub(super) fn batch(&mut self, key: &str) -> Batch {
         sent(self.submit(key, 0, None)).0
     }
 
     /// Returns a batch of casts, and calls where `calls` has true.
-    fn long_batch(&mut self, key: &str, calls: &[bool]) -> Batch {
+    pub(super) fn long_batch(&mut self, key: &str, calls: &[bool]) -> Batch {
         let first = self.batch(key);
         calls.iter().for_each(|is_call| assert_eq!(self.submit(key, 0, is_call.then_some(0)), []));
         sent(self.respond(Response::Handled(first.id))).0
     }
 
-    fn deliver(&mut self, batch: &Batch) -> Vec<ShardHostOrder> {
+    pub(super) fn deliver(&mut self, batch: &Batch) -> Vec<ShardHostOrder> {
         self.deliver_nested(batch, 0)
     }
 
-    fn deliver_nested(&mut self, batch: &Batch, depth: u8) -> Vec<ShardHostOrder> {
+    pub(super) fn deliver_nested(&mut self, batch: &Batch, depth: u8) -> Vec<ShardHostOrder> {
         let callers = Callers { depth, ..Callers::default() };
         self.tell_host(ShardHostInput::Request(SENDER, Request::DeliverWith(batch.clone(), callers)))
     }
 
     /// Delivers a batch to a new actor, which takes the first message.
-    fn begin(&mut self, batch: &Batch) {
+    pub(super) fn begin(&mut self, batch: &Batch) {
         assert_eq!(self.deliver(batch), [start(batch, batch.fence, 0)]);
         assert_eq!(self.tell_host(ShardHostInput::Started(batch.key.clone())), [pass(batch, 0)]);
     }
 
-    fn finish(&mut self, key: &str, outcome: MessageOutcome) -> Vec<ShardHostOrder> {
+    pub(super) fn finish(&mut self, key: &str, outcome: MessageOutcome) -> Vec<ShardHostOrder> {
         self.tell_host(ShardHostInput::Finished(key.into(), outcome))
     }
 
-    fn fail(&mut self, key: &str) -> Vec<ShardHostOrder> {
+    pub(super) fn fail(&mut self, key: &str) -> Vec<ShardHostOrder> {
         self.tell_host(ShardHostInput::Stopped(key.into(), InstanceEnd::Failed("no database".into())))
     }
 
     /// Takes the next token of a grant from the cluster, and gives it to the host.
-    fn give_token(&mut self, grant: Fence) -> Vec<ShardHostOrder> {
+    pub(super) fn give_token(&mut self, grant: Fence) -> Vec<ShardHostOrder> {
         let token = self.cluster.next_token(self.session, grant).expect("the host holds the grant");
         self.tell_host(ShardHostInput::Token { grant, token })
     }
 
-    fn wait(&mut self, duration: Duration) -> Vec<ShardHostOrder> {
+    pub(super) fn wait(&mut self, duration: Duration) -> Vec<ShardHostOrder> {
         self.now = self.now + duration;
         self.tell_host(ShardHostInput::Tick)
     }
 
     /// Lets time pass for the sender, and returns its orders.
-    fn review_for(&mut self, duration: Duration) -> Vec<SenderOrder> {
+    pub(super) fn review_for(&mut self, duration: Duration) -> Vec<SenderOrder> {
         let (end, mut orders) = (self.now + duration, Vec::new());
         while let Some(due) = self.sender.next_deadline().filter(|due| *due <= end) {
             self.now = self.now.max(due);
@@ -104,16 +104,16 @@ impl Script {
         orders
     }
 
-    fn respond(&mut self, response: Response) -> Vec<SenderOrder> {
+    pub(super) fn respond(&mut self, response: Response) -> Vec<SenderOrder> {
         self.tell_sender(SenderInput::Responses(address(self.session), vec![response]))
     }
 
-    fn tell_host(&mut self, input: ShardHostInput) -> Vec<ShardHostOrder> {
+    pub(super) fn tell_host(&mut self, input: ShardHostInput) -> Vec<ShardHostOrder> {
         self.host.step(self.now, input);
         self.host.take_orders()
     }
 
-    fn tell_sender(&mut self, input: SenderInput) -> Vec<SenderOrder> {
+    pub(super) fn tell_sender(&mut self, input: SenderInput) -> Vec<SenderOrder> {
         let mut orders = Vec::new();
         self.sender.step(self.now, input, &mut orders);
         orders
@@ -121,25 +121,25 @@ impl Script {
 }
 
 /// Returns the batch that the last order sends.
-fn sent(mut orders: Vec<SenderOrder>) -> (Batch, Callers) {
+pub(super) fn sent(mut orders: Vec<SenderOrder>) -> (Batch, Callers) {
     match orders.pop() {
         Some(SenderOrder::Send(_, Request::DeliverWith(batch, callers))) => (batch, callers),
         other => panic!("no batch: {other:?}"),
     }
 }
 
-fn start(batch: &Batch, token: Fence, depth: u8) -> ShardHostOrder {
+pub(super) fn start(batch: &Batch, token: Fence, depth: u8) -> ShardHostOrder {
     ShardHostOrder::Start { key: batch.key.clone(), token, depth }
 }
 
-fn pass(batch: &Batch, index: usize) -> ShardHostOrder {
+pub(super) fn pass(batch: &Batch, index: usize) -> ShardHostOrder {
     ShardHostOrder::Pass(
         batch.key.clone(),
         Passed { from: SENDER, message: batch.messages[index].clone(), timeout: None, depth: 0 },
     )
 }
 
-fn response(response: Response) -> ShardHostOrder {
+pub(super) fn response(response: Response) -> ShardHostOrder {
     ShardHostOrder::Respond(SENDER, vec![response])
 }
 
@@ -442,7 +442,7 @@ fn a_host_rejects_another_version_and_actors_beyond_its_limit() {
     assert_eq!(script.deliver(&Batch { version: 2, ..second }), [response(too_many)]);
 }
 
-const SENDER: Endpoint = Endpoint { node: NodeId(0), port: 0 };
+pub(super) const SENDER: Endpoint = Endpoint { node: NodeId(0), port: 0 };
 
 #[test]
 fn a_silent_host_costs_one_batch_and_gets_the_next_when_it_responds() {

@@ -5,12 +5,16 @@
 //! another key. A host learns of its grants late, and so does a sender. A frozen host does nothing, and ends with its
 //! session, as the guard of a real one ensures.
 
+mod audience;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::audience::Audience;
+pub(super) use self::audience::simulate_audience;
 use super::cluster::{Cluster, SETTINGS, address, placement};
 use super::laws::{Law, Ledger, MessageId, check};
 use crate::dice::Dice;
@@ -79,6 +83,7 @@ struct World {
     /// The handlers that wait for these calls.
     callers: BTreeMap<MessageId, InstanceId>,
     ledger: Ledger,
+    audience: Audience,
 }
 
 struct Process {
@@ -103,6 +108,7 @@ enum Phase {
 struct Instance {
     number: u64,
     token: Fence,
+    subscribers: usize,
     /// The message that it is handling.
     message: Option<Passed>,
 }
@@ -148,6 +154,7 @@ impl World {
             created: 0,
             callers: BTreeMap::new(),
             ledger: Ledger::default(),
+            audience: Audience::default(),
         };
         world.join();
         world
@@ -264,11 +271,15 @@ impl World {
             (_, Event::Frame { from, to, frame: ShardFrame::Request(request) }) => {
                 self.step_host(SessionId(to.port), ShardHostInput::Request(from, request))?;
             }
+            (_, Event::Frame { from, to, frame: ShardFrame::Responses(responses) }) if Audience::has(to) => {
+                self.step_audience(to.port, SenderInput::Responses(from, responses))?;
+            }
             (_, Event::Frame { from, to, frame: ShardFrame::Responses(responses) }) => {
                 self.step_sender(to.port as usize, SenderInput::Responses(from, responses))?;
             }
             (_, Event::Placement(index, set)) => {
                 self.step_sender(index, SenderInput::Placed(placement(&set)))?;
+                self.place_audience(index, &placement(&set))?;
             }
             (_, Event::Input(session, input)) => self.step_host(session, input)?,
             (_, Event::Actor(id, event)) => self.step_actor(id, event)?,
@@ -325,7 +336,7 @@ impl World {
         let Some(Passed { from, message, .. }) = self.instance(id.session, &id.key).message.take() else {
             return Ok(());
         };
-        if message.is_call {
+        if message.is_call && !self.audience.keeps_port(from, message.id) {
             let failure = DeliveryFailure::Actor(ActorFailure::Failed("on purpose".into()));
             let reply = if outcome == MessageOutcome::Handled { Ok(Bytes::new()) } else { Err(failure) };
             self.after(10, Event::Input(id.session, ShardHostInput::Replied(from, message.id, reply)));
@@ -336,12 +347,15 @@ impl World {
     fn step_host(&mut self, session: SessionId, input: ShardHostInput) -> Result<(), Law> {
         self.step_and_drain(session, input);
         for order in self.process(session).host.take_orders() {
+            self.observe(session, &order)?;
             match order {
                 ShardHostOrder::Start { key, token, .. } => {
                     check(self.hosts.values().all(|it| !it.instances.contains_key(&key)), Law::OneInstance)?;
                     self.ledger.on_started(&key, token)?;
                     let number = self.created;
-                    self.process(session).instances.insert(key.clone(), Instance { number, token, message: None });
+                    self.process(session)
+                        .instances
+                        .insert(key.clone(), Instance { number, token, subscribers: 0, message: None });
                     self.tell_actor(10, session, key, ActorEvent::Start);
                 }
                 // The actor has stopped itself, and the message was still in its mailbox.
@@ -355,6 +369,7 @@ impl World {
                     )?;
                     self.ledger.on_handled(&key, (passed.from.port as usize, passed.message.id))?;
                     self.check_move(session, &key)?;
+                    self.audience.on_taken(&passed);
                     self.instance(session, &key).message = Some(passed);
                     self.tell_actor(20, session, key, ActorEvent::Work);
                 }
@@ -362,7 +377,7 @@ impl World {
                 ShardHostOrder::Kill(key) => {
                     self.tell_actor(10, session, key, ActorEvent::End(InstanceEnd::Failed("killed".into())))
                 }
-                ShardHostOrder::Warn(..) => {}
+                ShardHostOrder::Warn(..) | ShardHostOrder::ClosePort(..) | ShardHostOrder::Subscribers(..) => {}
                 ShardHostOrder::NextToken(grant) => self.after(20, Event::NextToken(session, grant)),
                 ShardHostOrder::HandOver(_) if self.ms < self.upgraded_at_ms => {}
                 ShardHostOrder::HandOver(fences) => {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort};
-use ractor_cluster::RactorClusterMessage;
 use tenure::actor::ActorCx;
 use tenure::prelude::*;
 
@@ -32,13 +31,15 @@ pub(super) enum Entry {
     Stop,
 }
 
-#[derive(RactorClusterMessage)]
+#[derive(tenure::actor::Message)]
 pub(super) enum Request {
     Note(u32),
     /// Sends a note to another key.
     Forward(String, u32),
     /// Waits until the test opens the gate.
     Wait(Vec<u8>),
+    /// Sends itself `Wait`.
+    WaitAlone,
     Fail,
     Stop,
     Drain,
@@ -73,6 +74,14 @@ pub(super) enum Request {
     /// Writes the key of the cluster that has the actor's name, if the node holds the actor's shard.
     #[rpc]
     Save(RpcReplyPort<bool>),
+    /// Keeps the port until the instance ends, and writes a note.
+    #[rpc]
+    Keep(RpcReplyPort<u64>),
+    /// Publishes a number with padding of this length. Replies with false if that has failed.
+    #[rpc]
+    Publish(u32, u32, RpcReplyPort<bool>),
+    #[rpc]
+    Subscribers(RpcReplyPort<u64>),
 }
 
 struct Child;
@@ -97,6 +106,7 @@ impl Actor for Diary {
             Request::Note(number) => self.write(cx, Entry::Note(number)),
             Request::Forward(key, number) => diaries(cx.client()).send(key, Request::Note(number)).await?,
             Request::Wait(_) => self.wait(cx).await,
+            Request::WaitAlone => myself.cast(Request::Wait(Vec::new()))?,
             Request::Fail => return Err("on purpose".into()),
             Request::Stop => myself.stop(None),
             Request::Drain => myself.drain()?,
@@ -134,6 +144,17 @@ impl Actor for Diary {
                 let task = cx.client().submit::<remind>(key).await?;
                 reply.send(task.result().await.unwrap())?;
             }
+            Request::Keep(reply) => {
+                tokio::spawn(async move {
+                    let _ = myself.wait(None).await;
+                    drop(reply);
+                });
+                self.write(cx, Entry::Note(0));
+            }
+            Request::Publish(number, padding, reply) => {
+                let _ = reply.send(cx.publish(&(number, " ".repeat(padding as usize))).is_ok());
+            }
+            Request::Subscribers(reply) => drop(reply.send(cx.subscribers() as u64)),
             Request::Panic(_reply) => panic!("on purpose"),
             Request::Save(reply) => {
                 let (kv, save) = (cx.client().kv(), tenure::kv::put(cx.key(), "saved"));

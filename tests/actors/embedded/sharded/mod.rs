@@ -1,10 +1,12 @@
 //! Sharded actors as an application uses them. The files follow the sections of the guide.
 
+mod callers;
 mod diary;
 mod faults;
 mod guarantees;
 mod references;
 mod relays;
+mod subscriptions;
 
 use tenure::actor::{ActorCx, Sharded, ShardedActors};
 use tenure::prelude::*;

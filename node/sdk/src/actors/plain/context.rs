@@ -5,9 +5,12 @@ use std::sync::atomic::AtomicU8;
 
 use protocol::Fence;
 use protocol::state::{Condition, SetId};
+use serde::Serialize;
 
 use crate::actors::host::HostSession;
+use crate::actors::sharded::Publisher;
 use crate::client::Client;
+use crate::error::Error;
 
 /// The context of one instance of a sharded actor or a singleton: its key, its fencing token and a client.
 ///
@@ -26,11 +29,17 @@ pub struct ActorCx {
     key: Arc<str>,
     fence: Fence,
     client: Client,
+    /// `None` for a singleton.
+    publisher: Option<Arc<Publisher>>,
 }
 
 impl ActorCx {
     pub(in crate::actors) fn new(member: &HostSession, key: Arc<str>, fence: Fence) -> Self {
-        Self { kind: member.kind.clone(), key, fence, client: member.client.clone() }
+        Self { kind: member.kind.clone(), key, fence, client: member.client.clone(), publisher: None }
+    }
+
+    pub(in crate::actors) fn with_publisher(self, publisher: Arc<Publisher>) -> Self {
+        Self { publisher: Some(publisher), ..self }
     }
 
     /// Shares the instance's call depth, the number of nested calls that led to its current message, with this
@@ -71,6 +80,25 @@ impl ActorCx {
     #[must_use]
     pub fn condition(&self) -> Condition {
         Condition::Held { right: self.kind.right(), fence: self.fence }
+    }
+
+    /// Sends an event, as JSON, to the present subscribers of this sharded actor. It never waits, and the event is not
+    /// stored. After the instance has ended, its events are discarded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooLarge`] above 1 MiB, [`Error::Codec`] if the event has no JSON form, and [`Error::Invalid`] in a
+    /// singleton.
+    pub fn publish(&self, event: &impl Serialize) -> Result<(), Error> {
+        let refusal = || Error::Invalid(format!("the singleton `{}` cannot publish; use a sharded actor", self.key));
+        self.publisher.as_ref().ok_or_else(refusal)?.publish(&self.key, event)
+    }
+
+    /// Returns the number of this sharded actor's subscribers, in all processes. The subscribers of a process that has
+    /// died count for about ten more seconds. A new instance has none until they have subscribed again.
+    #[must_use]
+    pub fn subscribers(&self) -> usize {
+        self.publisher.as_ref().map_or(0, |publisher| publisher.subscribers())
     }
 
     /// Returns the client of the node on which the actor runs.

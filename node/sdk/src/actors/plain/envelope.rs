@@ -85,7 +85,7 @@ fn parse(body: &[u8], port: Option<EncodedReplyPort>) -> Option<(SerializedMessa
 
 /// Refuses a message type that cannot leave its process.
 pub(in crate::actors) fn check_serializable<M: Message>() -> Result<(), Error> {
-    let (found, remedy) = (std::any::type_name::<M>(), "derive `ractor_cluster::RactorClusterMessage` for it");
+    let (found, remedy) = (std::any::type_name::<M>(), "derive `tenure::actor::Message` for it");
     M::serializable()
         .then_some(())
         .ok_or_else(|| Error::Invalid(format!("`{found}` cannot be sent to another node; {remedy}")))

@@ -17,13 +17,15 @@ use parking_lot::Mutex;
 use protocol::sharding::{DeliveryFailure, MESSAGE_MAX};
 use protocol::state::bounds::MAX_KEY;
 use ractor::{ActorRef, Message, RpcReplyPort};
+use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Sharded;
 use super::outgoing::{OutcomeReceiver, OutgoingMessages};
 use super::reference::References;
+use super::subscribers::Subscribers;
+use super::{Sharded, Subscription};
 use crate::actors::plain::envelope;
 use crate::actors::plain::life::ActorLifecycle;
 use crate::client::{Client, ClientInternals as _};
@@ -35,7 +37,7 @@ use crate::error::Error;
 /// use ractor::RpcReplyPort;
 /// use tenure::prelude::*;
 ///
-/// #[derive(ractor_cluster::RactorClusterMessage)]
+/// #[derive(tenure::actor::Message)]
 /// enum Room {
 ///     Say(String),
 ///     #[rpc]
@@ -67,12 +69,18 @@ pub(crate) struct ShardedKind {
     pub(super) references: References,
     /// The task that drives `outgoing`. It ends with the last clone of the client.
     _driver: JoinSet<()>,
+    spec: Sharded,
+    /// The subscribers and their task, from the first subscription on.
+    subscribers: Mutex<Option<(Arc<Subscribers>, JoinSet<()>)>>,
 }
+
+/// Cancels a call when its future is dropped before the outcome.
+struct CancelOnDrop<'a>(&'a OutgoingMessages, Option<(Arc<str>, u64)>);
 
 /// # Sharded actors
 impl Client {
-    /// Returns the sharded actors of a kind, given by its name or as a [`Sharded`]. `M` must be serializable for
-    /// `ractor_cluster`. Nodes host them with `Builder::sharded`.
+    /// Returns the sharded actors of a kind, given by its name or as a [`Sharded`]. `M` must derive
+    /// `tenure::actor::Message`. Nodes host them with `Builder::sharded`.
     ///
     /// # Errors
     ///
@@ -89,7 +97,8 @@ impl Client {
             return Ok(kind.clone());
         }
         let (outgoing, driver) = OutgoingMessages::start(self, spec)?;
-        let kind = Arc::new(ShardedKind { outgoing, references: References::default(), _driver: driver });
+        let (references, subscribers) = Default::default();
+        let kind = Arc::new(ShardedKind { outgoing, references, _driver: driver, spec: spec.clone(), subscribers });
         kinds.insert(name, kind.clone());
         Ok(kind)
     }
@@ -141,9 +150,13 @@ impl<M: Message> ShardedActors<M> {
     /// Calls the actor with this key, within the timeout of the client. `message` gets the port for the reply. Unlike
     /// `call!` on a reference, this tells why a call has failed.
     ///
+    /// When the timeout has passed or the future is dropped, the actor's port closes, and a call that still waits for
+    /// the actor is discarded.
+    ///
     /// # Errors
     ///
     /// * [`Error::NoReply`] if the actor may or may not have handled the call, for example because its node has died.
+    /// * [`Error::ActorMoved`] if the actor has kept the port, and has then moved to another node.
     /// * [`Error::Actor`] if the actor has failed, has dropped the call, cannot start or has another version.
     ///   [`Error::maybe_applied`] tells if it has seen the call.
     /// * With [`Error::NoHost`], [`Error::ActorUnavailable`], [`Error::Quota`] or [`Error::TooLarge`], the call has
@@ -154,10 +167,23 @@ impl<M: Message> ShardedActors<M> {
         let (sender, reply) = oneshot::channel();
         let (body, port) = envelope::seal(message(sender.into()), 0, MESSAGE_MAX)?;
         let port = port.ok_or_else(envelope::no_call)?;
-        let depth = handler_depth().unwrap_or_else(|| client_depth(&self.client));
-        let encoded = self.kind.call(checked_key(key.as_ref())?, body, depth, self.client.call_timeout()).await?;
+        let encoded =
+            self.kind.call(checked_key(key.as_ref())?, body, self.call_depth(), self.client.call_timeout()).await?;
         let _ = port.send(encoded.into());
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())
+    }
+
+    /// Subscribes to the events that the actor with this key [publishes](crate::actors::plain::ActorCx::publish). That
+    /// starts the actor, and keeps it from being stopped as idle. When this returns, the actor counts the subscriber,
+    /// and every later event arrives or is replaced by a gap.
+    ///
+    /// # Errors
+    ///
+    /// * [`Error::Invalid`] until the cluster has reached version 12.
+    /// * [`Error::Actor`] if the actor cannot start or has another version, and [`Error::Quota`] at `max_actors`.
+    /// * [`Error::NoHost`] or [`Error::ActorUnavailable`] at the timeout of the client.
+    pub async fn subscribe<E: DeserializeOwned>(&self, key: impl AsRef<str>) -> Result<Subscription<E>, Error> {
+        Subscription::open(&self.client, &self.kind, checked_key(key.as_ref())?, self.call_depth()).await
     }
 
     /// Waits until all buffered messages of this client for this kind are handled or have failed. `Node::shutdown`
@@ -171,9 +197,20 @@ impl<M: Message> ShardedActors<M> {
     pub fn dropped(&self) -> u64 {
         self.kind.outgoing.dropped()
     }
+
+    fn call_depth(&self) -> u8 {
+        handler_depth().unwrap_or_else(|| client_depth(&self.client))
+    }
 }
 
 impl ShardedKind {
+    pub(super) fn subscribers(&self, client: &Client) -> Result<Arc<Subscribers>, Error> {
+        Ok(match &mut *self.subscribers.lock() {
+            Some((subscribers, _)) => subscribers.clone(),
+            unused => unused.insert(Subscribers::start(client, &self.spec)?).0.clone(),
+        })
+    }
+
     async fn wait_for_capacity(&self, key: &str, depth: u8, timeout: Duration) -> Result<(), Error> {
         let room = tokio::time::timeout(timeout, self.outgoing.wait_for_capacity(key, depth)).await;
         room.map_err(|_| self.outgoing.error(key, DeliveryFailure::Expired, timeout))
@@ -189,13 +226,23 @@ impl ShardedKind {
         let (began, (caller, outcome)) = (Instant::now(), oneshot::channel());
         self.wait_for_capacity(&key, depth, timeout).await?;
         let left = timeout.saturating_sub(began.elapsed());
-        self.outgoing.submit(&key, body, Some((OutcomeReceiver::Waiting(caller), depth)), left)?;
+        let id = self.outgoing.submit(&key, body, Some((OutcomeReceiver::Waiting(caller), depth)), left)?;
+        let mut unfinished = CancelOnDrop(&self.outgoing, Some((key.clone(), id)));
         // The sender (the state machine `ShardSender`) reports the expiry of an unsent call only at its next periodic
         // check. Waiting a little longer lets the caller learn that the call was not sent, instead of an unknown
         // outcome.
         let outcome = tokio::time::timeout(left.saturating_add(LATE_FAILURE), outcome).await;
+        unfinished.1.take_if(|_| outcome.is_ok());
         let outcome = outcome.ok().and_then(Result::ok).unwrap_or(Err(DeliveryFailure::Unknown));
         outcome.map_err(|why| self.outgoing.error(&key, why, began.elapsed()))
+    }
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some((key, id)) = self.1.take() {
+            self.0.cancel(key, id);
+        }
     }
 }
 

@@ -24,12 +24,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::router::{Deliveries, Port, RouterDelivery};
-use futures_util::future::BoxFuture;
+use bytes::Bytes;
+use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use protocol::client::{CallWork, Consistency};
 use protocol::sharding::{
-    HostSettings, InstanceEnd, MessageOutcome, Passed, ShardFrame, ShardHost, ShardHostInput, ShardHostOrder,
+    DeliveryFailure, Endpoint, HostSettings, InstanceEnd, MessageOutcome, Passed, Request, ShardFrame, ShardHost,
+    ShardHostInput, ShardHostOrder,
 };
 use protocol::state::{Holding, Query, ShardAction, ShardQuery};
 use protocol::version::Version;
@@ -40,6 +42,7 @@ use tokio::task::coop::{consume_budget, unconstrained};
 
 use super::Sharded;
 use super::instance::{ErasedActor, ShardedInstance};
+use super::publisher::EventQueue;
 use super::quiescing::Quiescing;
 use super::trouble::TroubleReporter;
 use crate::actors::host::{HostFutures, HostSession, Hosted, ignore_if_left, join_all};
@@ -67,6 +70,12 @@ struct ShardHostDriver {
     /// Reports failing and stuck actors.
     reporter: TroubleReporter,
     instances: HashMap<Arc<str>, ShardedInstance>,
+    /// The calls that were passed to instances, by sender and id. Aborting the wait for a reply closes its port.
+    calls: HashMap<(Endpoint, u64), AbortHandle>,
+    /// The key whose postponed call the host is deciding on. It is not postponed again, or it might never begin.
+    ready: Option<Arc<str>>,
+    /// The events that the instances have published.
+    published: Arc<EventQueue>,
     /// The starts, messages, replies and ends that the host waits for. A future yields `None` if it has no event.
     pending: PendingEvents,
     /// The requests to the cluster that are in progress.
@@ -81,19 +90,24 @@ enum HostingEvent {
     Started(Arc<str>, ActorId),
     /// The instance with this key may have the outcome of its message.
     Finished(Arc<str>),
+    /// The instance is ready for a call that was postponed.
+    Ready(Arc<str>, ActorId),
     Ended(Arc<str>, InstanceEnd),
-    /// A reply or a fencing token, which the host gets unchanged.
+    /// The call with this sender and id has its outcome, or was not taken by its instance.
+    Replied(Endpoint, u64, Option<Result<Bytes, DeliveryFailure>>),
+    /// A fencing token, which the host gets unchanged.
     Input(ShardHostInput),
 }
 
 /// Hosts the actors until the session has left the set, and returns the reason for the end.
 async fn serve(member: HostSession, code: Arc<dyn ErasedActor>, settings: HostSettings) -> Error {
-    let Some(router) = member.client.backend().router() else { return super::outgoing::no_links() };
+    let Some(router) = member.client.backend().router() else { return super::no_links() };
     // Senders address this host by the id of its session.
     let (port, deliveries) = router.open(member.session.id().0);
     let (host, reporter) = (ShardHost::new(settings, actors::now()), TroubleReporter::new(&member));
-    let (instances, pending, requests) = Default::default();
-    let driver = ShardHostDriver { member, code, host, port, reporter, instances, pending, requests };
+    let (instances, calls, ready, published, pending, requests) = Default::default();
+    let driver =
+        ShardHostDriver { member, code, host, port, reporter, instances, calls, ready, published, pending, requests };
     driver.run(deliveries, settings).await.err().unwrap_or(Error::NotFound)
 }
 
@@ -106,6 +120,7 @@ impl ShardHostDriver {
         *signals.quiescing_max.lock() = settings.stop_timeout;
         let no_quorum = self.member.signals.no_quorum.clone();
 
+        let published = self.published.clone();
         let mut holding = self.next_holding(Revision(0));
         let (mut timer, mut deadline) = (Box::pin(tokio::time::sleep(Duration::ZERO)), None);
         // The host is closed when the node shuts down without a quorum. The loop then continues only until the actors
@@ -129,6 +144,7 @@ impl ShardHostDriver {
                     self.step(ShardHostInput::Close);
                 }
                 Some(delivery) = deliveries.recv() => self.receive(delivery),
+                () = published.filled.notified() => self.pass_on_published(),
                 Some(event) = next_event(&mut self.pending) => self.on_event(event),
                 () = &mut timer => {
                     deadline = None;
@@ -198,6 +214,7 @@ impl ShardHostDriver {
         }
         self.reporter.ended(self.instances.len());
         self.instances.clear();
+        self.pass_on_published();
         self.step(ShardHostInput::Abort);
         // Only the responses are sent. The shards are not released, because a killed actor may not have ended yet.
         for order in self.host.take_orders() {
@@ -215,6 +232,10 @@ impl ShardHostDriver {
 
     fn receive(&mut self, delivery: RouterDelivery) {
         if let RouterDelivery::Frame(from, ShardFrame::Request(request), _) = delivery {
+            // A new subscriber must not get the events that were published before its request.
+            if matches!(request, Request::Subscribe(..) | Request::Renew { .. }) {
+                self.pass_on_published();
+            }
             self.step(ShardHostInput::Request(from, request));
         }
     }
@@ -224,19 +245,30 @@ impl ShardHostDriver {
             Some(HostingEvent::Started(key, id)) if self.instances.get(&key).is_some_and(|it| it.id() == id) => {
                 self.step(ShardHostInput::Started(key));
             }
+            Some(HostingEvent::Ready(key, id)) if self.instances.get(&key).is_some_and(|it| it.id() == id) => {
+                self.ready = Some(key.clone());
+                self.step(ShardHostInput::Finished(key, MessageOutcome::Postponed));
+                self.carry_out_orders();
+                self.ready = None;
+            }
             Some(HostingEvent::Finished(key)) => self.pass_on_outcome(key),
             Some(HostingEvent::Ended(key, end)) => {
                 self.pass_on_outcome(key.clone());
                 // An order for this instance must not reach the next one.
                 self.carry_out_orders();
                 self.reporter.ended(usize::from(self.instances.remove(&key).is_some()));
+                self.pass_on_published();
                 if let InstanceEnd::Failed(why) = &end {
                     self.reporter.failed(&key, why);
                 }
                 self.step(ShardHostInput::Stopped(key, end));
             }
+            Some(HostingEvent::Replied(from, id, outcome)) => {
+                self.calls.remove(&(from, id));
+                outcome.into_iter().for_each(|outcome| self.step(ShardHostInput::Replied(from, id, outcome)));
+            }
             Some(HostingEvent::Input(input)) => self.step(input),
-            Some(HostingEvent::Started(..)) | None => {}
+            Some(HostingEvent::Started(..) | HostingEvent::Ready(..)) | None => {}
         }
     }
 
@@ -249,6 +281,10 @@ impl ShardHostDriver {
         self.step(ShardHostInput::Finished(key, outcome));
     }
 
+    fn pass_on_published(&mut self) {
+        self.published.take().for_each(|event| self.step(event));
+    }
+
     fn step(&mut self, input: ShardHostInput) {
         self.host.step(actors::now(), input);
     }
@@ -259,7 +295,7 @@ impl ShardHostDriver {
                 ShardHostOrder::Start { key, token, depth } => self.start(key, token, depth),
                 ShardHostOrder::Pass(key, passed) => self.pass(key, &passed),
                 ShardHostOrder::Stop(key) => {
-                    let stop = self.instances.get(&key).map(|instance| instance.stop(&*self.code));
+                    let stop = self.instances.get(&key).map(|it| it.stop(&*self.code, self.host.is_moving(&key)));
                     self.pending.extend(stop.map(|stop| stop.map(|()| None).boxed()));
                 }
                 ShardHostOrder::Kill(key) => {
@@ -282,6 +318,12 @@ impl ShardHostDriver {
                         member.change(ShardAction::Release(fences)).await.or_else(ignore_if_left)
                     });
                 }
+                ShardHostOrder::ClosePort(from, id) => {
+                    self.calls.remove(&(from, id)).iter().for_each(AbortHandle::abort)
+                }
+                ShardHostOrder::Subscribers(key, count) => {
+                    self.instances.get(&key).into_iter().for_each(|instance| instance.publisher.set_subscribers(count));
+                }
                 ShardHostOrder::NextToken(grant) => self.request_token(grant),
                 ShardHostOrder::Respond(to, responses) => self.port.send(to, ShardFrame::Responses(responses)),
             }
@@ -303,7 +345,7 @@ impl ShardHostDriver {
 
     /// Starts an instance with this fencing token. `depth` is the call depth of the messages that cause the start.
     fn start(&mut self, key: Arc<str>, token: Fence, depth: u8) {
-        let cx = ActorCx::new(&self.member, key.clone(), token);
+        let cx = (ActorCx::new(&self.member, key.clone(), token), self.published.publisher());
         let (instance, end) = match ShardedInstance::start(&*self.code, &self.member, cx, depth) {
             Ok(started) => started,
             Err(why) => {
@@ -322,10 +364,19 @@ impl ShardHostDriver {
     /// Gives a message to an instance. Adds futures for the message's outcome and, if it is a call, for its reply.
     fn pass(&mut self, key: Arc<str>, &Passed { from, ref message, timeout, depth }: &Passed) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
+        // A call cannot be taken back out of a mailbox, so it stays with the host while the instance is busy.
+        if message.is_call
+            && self.ready.as_ref() != Some(&key)
+            && let Some(ready) = instance.busy_until(&*self.code)
+        {
+            return self.pending.push(ready.map(|id| Some(HostingEvent::Ready(key, id))).boxed());
+        }
         let ((finished, reply), id) = (instance.pass(&*self.code, message, (timeout, depth)), message.id);
-        let replied =
-            move |outcome: Option<_>| outcome.map(|it| HostingEvent::Input(ShardHostInput::Replied(from, id, it)));
-        self.pending.extend(reply.map(|reply| reply.map(replied).boxed()));
+        if let Some((reply, call)) = reply.map(abortable) {
+            // An earlier instance may have left this call untaken.
+            self.calls.insert((from, id), call).iter().for_each(AbortHandle::abort);
+            self.pending.push(reply.map(move |outcome| Some(HostingEvent::Replied(from, id, outcome.ok()?))).boxed());
+        }
         self.pending.push(finished.map(|()| Some(HostingEvent::Finished(key))).boxed());
     }
 }

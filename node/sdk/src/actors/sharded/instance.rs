@@ -17,6 +17,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use ractor::{Actor, ActorCell};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::Publisher;
 use crate::actors::host::HostSession;
 use crate::actors::plain::guarded::{self, Make};
 use crate::actors::plain::life::ActorLifecycle;
@@ -62,6 +64,9 @@ pub(super) struct ShardedInstance {
     life: Arc<ActorLifecycle>,
     /// The message whose outcome the host has not been told yet.
     in_flight: Option<Arc<MessageInFlight>>,
+    pub(super) publisher: Arc<Publisher>,
+    /// True if it was told to stop because it moves to another host.
+    is_moving: Arc<AtomicBool>,
 }
 
 /// The outcome of a call. `None` if the instance has not taken it, so that it stays with the host.
@@ -109,13 +114,13 @@ impl ShardedInstance {
     pub(super) fn start(
         code: &dyn ErasedActor,
         member: &HostSession,
-        cx: ActorCx,
+        (cx, publisher): (ActorCx, Arc<Publisher>),
         depth: u8,
     ) -> Result<(Self, impl Future<Output = InstanceEnd> + use<>), String> {
         let life = Arc::<ActorLifecycle>::default();
         life.set_depth(depth);
-        let (actor, task) = code.spawn(member, cx, life.clone())?;
-        let instance = Self { actor, life: life.clone(), in_flight: None };
+        let (actor, task) = code.spawn(member, cx.with_publisher(publisher.clone()), life.clone())?;
+        let instance = Self { actor, life: life.clone(), in_flight: None, publisher, is_moving: Arc::default() };
         let end = async move {
             task.await;
             // Settle the outcome of a message in flight. `false` says that ractor may have dropped the mailbox.
@@ -169,12 +174,25 @@ impl ShardedInstance {
 
         // Build the two futures. `life.reply` waits for the reply, or returns the reason why there is none.
         let reply = receiver.map(|receiver| {
-            let (reply, in_flight) = (self.life.clone().reply(passed.map(drop), receiver), in_flight.clone());
-            reply.map(move |reply| outcome_of_call(reply, deadline, &in_flight)).boxed()
+            let (life, is_moving, in_flight) = (self.life.clone(), self.is_moving.clone(), in_flight.clone());
+            let passed = passed.map(drop);
+            async move {
+                let reply = life.clone().reply(passed, receiver).await;
+                let has_moved = reply.is_err() && is_moving.load(Ordering::Acquire) && life.failure().await.is_none();
+                outcome_of_call(reply, deadline, has_moved, &in_flight)
+            }
+            .boxed()
         });
         let actor = self.actor.clone();
         self.in_flight = Some(in_flight.clone());
         (poll_fn(move |cx| in_flight.poll_outcome(cx, &actor)), reply)
+    }
+
+    /// If the instance is busy with a message of its own, such as a timer's, returns a future for the moment at which it
+    /// has handled its present mailbox. The future yields the instance's id.
+    pub(super) fn busy_until(&self, code: &dyn ErasedActor) -> Option<impl Future<Output = ractor::ActorId> + use<>> {
+        let (marker, id) = (self.life.is_in_callback().then(|| code.mark()(&self.actor))?.ok()?, self.id());
+        Some(marker.map(move |_| id))
     }
 
     /// Returns the outcome of the last message, once.
@@ -185,7 +203,8 @@ impl ShardedInstance {
     }
 
     /// Stops the instance after the messages that it has sent itself so far.
-    pub(super) fn stop(&self, code: &dyn ErasedActor) -> impl Future<Output = ()> + use<> {
+    pub(super) fn stop(&self, code: &dyn ErasedActor, is_moving: bool) -> impl Future<Output = ()> + use<> {
+        self.is_moving.store(is_moving, Ordering::Release);
         // The marker resolves once the actor has handled everything that is in its mailbox at this moment.
         let (actor, marker) = (self.actor.clone(), code.mark()(&self.actor));
         async move {
@@ -217,6 +236,7 @@ impl ShardedInstance {
 
 impl Drop for ShardedInstance {
     fn drop(&mut self) {
+        self.publisher.set_subscribers(0);
         self.kill();
     }
 }
@@ -225,6 +245,7 @@ impl Drop for ShardedInstance {
 fn outcome_of_call(
     reply: Result<Bytes, ActorFailure>,
     deadline: Option<Instant>,
+    has_moved: bool,
     in_flight: &MessageInFlight,
 ) -> Option<Result<Bytes, DeliveryFailure>> {
     match reply {
@@ -237,6 +258,7 @@ fn outcome_of_call(
         Err(ActorFailure::Failed(_)) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
             Some(Err(DeliveryFailure::Unknown))
         }
+        Err(ActorFailure::Failed(_)) if has_moved => in_flight.is_taken().then_some(Err(DeliveryFailure::Moved)),
         Err(why) => in_flight.is_taken().then_some(Err(DeliveryFailure::Actor(why))),
     }
 }

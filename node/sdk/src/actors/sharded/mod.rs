@@ -7,21 +7,30 @@
 //!   actors that fail or are stuck.
 //! * In a client, `outgoing` drives the sender, and `placement` tells it which node holds each shard.
 //! * Applications send through a `handle`, or through a `reference`, which is a local actor that stands for one key.
+//! * An event travels from the actor's `publisher` through its host to the `subscribers` of a client, and to each
+//!   `subscription` there.
 
+mod endpoint;
 mod handle;
 mod hosting;
 mod instance;
 mod outgoing;
 mod placement;
+mod publisher;
 mod quiescing;
 mod reference;
 mod shutdown;
 mod spec;
+mod subscribers;
+mod subscription;
 mod trouble;
 
+pub(super) use endpoint::no_links;
 pub use handle::ShardedActors;
 pub(crate) use handle::ShardedKinds;
 pub use hosting::hosted;
-pub(super) use outgoing::no_links;
+pub use protocol::sharding::Next;
+pub(super) use publisher::Publisher;
 pub use shutdown::{finish_work, flush_all, hurry_after};
 pub use spec::Sharded;
+pub use subscription::Subscription;

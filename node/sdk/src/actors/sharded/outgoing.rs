@@ -12,15 +12,14 @@
 //! A *reply port* is ractor's channel for the reply to one call.
 //!
 //! A message takes this path: `submit` gives it to the sender, which returns *orders*, such as a frame to send or an
-//! outcome to deliver, and `carry_out` executes them. `receive` passes the responses of the hosts to the sender.
+//! outcome to deliver, and `carry_out` executes them. `endpoint::receive` passes the responses to the sender.
 
 use std::collections::{HashMap, HashSet};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actors::Throttle;
-use actors::router::{Deliveries, Port, RouterDelivery};
+use actors::router::{Deliveries, Port};
 use bytes::Bytes;
 use metrics::{Counter, Gauge};
 use parking_lot::Mutex;
@@ -29,13 +28,14 @@ use protocol::sharding::{
     CAST_TIMEOUT, DeliveryFailure, MessageToSend, SenderInput, SenderOrder, ShardFrame, ShardPlacement, ShardSender,
 };
 use protocol::state::{ActorFailure, KindSettings, SetId};
+use protocol::version::Version;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
-use super::{Sharded, placement};
+use super::{Sharded, endpoint, placement};
 use crate::actors::mismatch;
 use crate::actors::plain::envelope;
-use crate::client::{Client, ClientInternals as _};
+use crate::client::Client;
 use crate::error::Error;
 
 /// The outgoing messages for one kind.
@@ -79,8 +79,8 @@ struct OutgoingState {
 
 /// The receiver of the outcome of a call.
 pub(super) enum OutcomeReceiver {
-    /// The reply port of a ractor call, which can only be dropped if the call fails.
-    Port(envelope::EncodedReplyPort),
+    /// The reply port of a ractor call to this key, which can only be dropped if the call fails.
+    Port(Arc<str>, envelope::EncodedReplyPort),
     /// A caller that waits for the reply or for the reason of the failure.
     Waiting(oneshot::Sender<Result<Bytes, DeliveryFailure>>),
 }
@@ -93,11 +93,7 @@ impl OutgoingMessages {
     pub(super) fn start(client: &Client, kind: &Sharded) -> Result<(Arc<Self>, JoinSet<()>), Error> {
         let (set, version) = (kind.set(), kind.settings.version);
         set.check()?;
-        let router = client.backend().router().ok_or_else(no_links)?;
-        let runtime = router.runtime().ok_or_else(no_links)?;
-        // The router addresses hosts and senders by port numbers. A host uses the id of its session, and these ids
-        // count up from zero. So a random number in the upper half cannot clash with a host.
-        let (port, deliveries) = router.open(rand::random_range(1 << 63..=u64::MAX));
+        let (port, deliveries, runtime) = endpoint::open(client)?;
         let labels = [("kind", set.name.to_string())];
         let outgoing = Arc::new(Self {
             set,
@@ -167,18 +163,18 @@ impl OutgoingMessages {
         }
     }
 
-    /// Buffers a message. For a call, `call` has the receiver of its outcome and its depth. The message fails later if
-    /// it cannot be sent within `timeout`.
+    /// Buffers a message, and returns its id. For a call, `call` has the receiver of its outcome and its depth. The
+    /// message fails later if it cannot be sent within `timeout`.
     pub(super) fn submit(
         &self,
         key: &Arc<str>,
         body: Bytes,
         call: Option<(OutcomeReceiver, u8)>,
         timeout: Duration,
-    ) -> Result<(), Error> {
+    ) -> Result<u64, Error> {
         let (mut state, mut orders) = (self.state.lock(), Vec::new());
         if state.has_ended {
-            return Err(Error::Invalid("the node of this client has stopped".into()));
+            return Err(endpoint::links_ended());
         }
         let (caller, call_depth) = call.unzip();
         let deadline_before = state.sender.next_deadline();
@@ -189,7 +185,7 @@ impl OutgoingMessages {
         }
         state.callers.extend(caller.map(|caller| (id, caller)));
         self.carry_out(&mut state, orders);
-        Ok(())
+        Ok(id)
     }
 
     /// Buffers a message that was sent through ractor. Despite the name, it may be a call: ractor sends a call as a
@@ -202,7 +198,7 @@ impl OutgoingMessages {
         depth: u8,
     ) -> Result<(), Error> {
         let timeout = port.as_ref().map_or(CAST_TIMEOUT, |port| port.get_timeout().unwrap_or(WAIT_MAX));
-        self.submit(key, body, port.map(|port| (OutcomeReceiver::Port(port), depth)), timeout)
+        self.submit(key, body, port.map(|port| (OutcomeReceiver::Port(key.clone(), port), depth)), timeout).map(drop)
     }
 
     /// Counts a failed message for which no caller can be given an error. The log names each key at most once per
@@ -270,6 +266,7 @@ impl OutgoingMessages {
                 Error::Quota(named(&format!("a host runs {limit} actors already; raise `max_actors`")))
             }
             DeliveryFailure::Actor(why) => actor(why),
+            DeliveryFailure::Moved => Error::ActorMoved,
             DeliveryFailure::NotStarted(why) => {
                 Error::Actor(ActorFailure::Failed(named(&format!("the actor has failed to start: {why}"))))
             }
@@ -295,34 +292,18 @@ impl OutgoingMessages {
         }
     }
 
-    /// Passes responses, disconnections and timer ticks to the sender, until the links end.
-    async fn receive(&self, mut deliveries: Deliveries) {
-        let (mut timer, mut deadline) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
-        let mut arrived = Vec::new();
-        loop {
-            tokio::select! {
-                count = deliveries.recv_many(&mut arrived, 256) => if count == 0 {
-                    return;
-                },
-                () = &mut timer, if deadline.is_some() => {
-                    deadline = None;
-                    self.step([SenderInput::Tick]);
-                }
-                () = self.deadline_changed.notified() => {}
-            }
-            // Pass on whatever has arrived. This also fetches the sender's deadline, to which the timer is then set.
-            let next = self.step(arrived.drain(..).filter_map(|delivery| match delivery {
-                RouterDelivery::Frame(from, ShardFrame::Responses(responses), _) => {
-                    Some(SenderInput::Responses(from, responses))
-                }
-                RouterDelivery::Frame(_, ShardFrame::Request(_), _) => None,
-                RouterDelivery::Disconnected(node) => Some(SenderInput::Disconnected(node)),
-            }));
-            if let Some(next) = next.filter(|next| deadline != Some(*next)) {
-                timer.set(tokio::time::sleep(next.since(actors::now())));
-            }
-            deadline = next;
+    /// Cancels a call whose caller has stopped waiting.
+    pub(super) fn cancel(&self, key: Arc<str>, id: u64) {
+        self.step([SenderInput::Cancel(key, id)]);
+    }
+
+    /// Tells the sender when the cluster has reached the version that has cancellations and timed batches.
+    async fn follow_version(&self, client: &Client) -> ! {
+        while client.require_version(Version::V12).await.is_err() {
+            tokio::time::sleep(VERSION_INTERVAL).await;
         }
+        self.step([SenderInput::Version(Version::V12)]);
+        std::future::pending().await
     }
 
     /// Tells the sender which nodes hold the shards, or that the cluster has refused to say so.
@@ -334,7 +315,12 @@ impl OutgoingMessages {
     /// Passes inputs to the sender, and returns its next deadline.
     fn step(&self, inputs: impl IntoIterator<Item = SenderInput>) -> Option<Nanos> {
         let (mut state, mut orders, now) = (self.state.lock(), Vec::new(), actors::now());
-        inputs.into_iter().for_each(|input| state.sender.step(now, input, &mut orders));
+        for input in inputs {
+            if matches!(input, SenderInput::Tick) {
+                state.cancel_closed_ports(now, &mut orders);
+            }
+            state.sender.step(now, input, &mut orders);
+        }
         self.carry_out(&mut state, orders);
         self.buffer_drained.notify_waiters();
         self.warn_of_missing_host(&mut state, now);
@@ -358,7 +344,7 @@ impl OutgoingMessages {
                 SenderOrder::Send(to, request) => self.port.send(to, ShardFrame::Request(request)),
                 SenderOrder::Replied(id, reply) => match state.callers.remove(&id) {
                     Some(OutcomeReceiver::Waiting(caller)) => drop(caller.send(Ok(reply))),
-                    Some(OutcomeReceiver::Port(port)) => drop(port.send(reply.into())),
+                    Some(OutcomeReceiver::Port(_, port)) => drop(port.send(reply.into())),
                     None => {}
                 },
                 SenderOrder::Failed(id, key, why) => match state.callers.remove(&id) {
@@ -381,6 +367,19 @@ impl OutgoingMessages {
     }
 }
 
+impl OutgoingState {
+    /// Cancels the ractor calls whose callers have stopped waiting. Their ports offer no way to wait for that.
+    fn cancel_closed_ports(&mut self, now: Nanos, orders: &mut Vec<SenderOrder>) {
+        for (id, caller) in &self.callers {
+            if let OutcomeReceiver::Port(key, port) = caller
+                && port.is_closed()
+            {
+                self.sender.step(now, SenderInput::Cancel(key.clone(), *id), orders);
+            }
+        }
+    }
+}
+
 impl EndSenderOnDrop {
     /// Runs the task of the sender: follows the placement, and receives responses, until the links end.
     async fn run(self, client: Client, deliveries: Deliveries) {
@@ -389,7 +388,8 @@ impl EndSenderOnDrop {
         tokio::select! {
             never = mismatch::report(client.clone(), outgoing.set.clone(), settings) => match never {},
             never = placement::follow(&client, &outgoing.set, |placement| outgoing.place(placement)) => match never {},
-            () = outgoing.receive(deliveries) => {}
+            never = outgoing.follow_version(&client) => match never {},
+            () = endpoint::receive(deliveries, &outgoing.deadline_changed, |inputs| outgoing.step(inputs)) => {}
         }
     }
 }
@@ -407,9 +407,8 @@ impl Drop for EndSenderOnDrop {
     }
 }
 
-pub(in crate::actors) fn no_links() -> Error {
-    Error::Denied("sharded actors need the secret of the cluster, which this client or worker does not have".into())
-}
+/// The interval at which a sender checks the version of a cluster that is being upgraded.
+const VERSION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest wait for a reply.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
