@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use ractor_cluster::NodeServer;
-use tenure::actor::Sharded;
+use tenure::actor::{ActorCx, Sharded};
 use tenure::prelude::*;
 
 pub const ECHOES: Sharded = Sharded::new("echo").fast_release();
@@ -13,10 +13,13 @@ pub const ECHOES: Sharded = Sharded::new("echo").fast_release();
 /// The process group in which plain ractor_cluster finds its actors.
 pub const GROUP: &str = "echoes";
 
+/// The environment variable that selects the benchmark of subscriptions, also for the processes that this one starts.
+pub const WITH_SUBSCRIBERS: &str = "SUBSCRIBERS";
+
 pub const CALLERS: usize = 64;
 
-/// The same actor serves as a sharded one and as one of plain ractor_cluster.
-pub struct Echo;
+/// The same actor serves as a sharded one and as one of plain ractor_cluster, which has no context.
+pub struct Echo(Option<ActorCx>);
 
 #[derive(ractor_cluster::RactorClusterMessage)]
 pub enum Message {
@@ -24,6 +27,9 @@ pub enum Message {
     Echo(Vec<u8>, RpcReplyPort<Vec<u8>>),
     /// Takes ten milliseconds.
     Slow(Vec<u8>),
+    /// Publishes so many events.
+    #[rpc]
+    Publish(u32, RpcReplyPort<bool>),
 }
 
 impl Actor for Echo {
@@ -39,6 +45,10 @@ impl Actor for Echo {
         match message {
             Message::Echo(bytes, reply) => drop(reply.send(bytes)),
             Message::Slow(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+            Message::Publish(count, reply) => {
+                crate::audience::publish(self.0.as_ref().ok_or("the actor is not sharded")?, count)?;
+                let _ = reply.send(true);
+            }
         }
         Ok(())
     }
@@ -65,14 +75,18 @@ pub fn node(index: usize, addresses: &[String]) -> tenure::Builder {
 
 /// Runs a node that hosts sharded and durable actors, until the process is killed.
 pub async fn host(index: usize, addresses: &[String]) -> Result<(), Box<dyn Error>> {
-    let node = node(index, addresses).sharded(ECHOES, |_| (Echo, ())).actor(DurableEcho).start().await?;
+    let node = node(index, addresses).sharded(ECHOES, |cx| (Echo(Some(cx)), ())).actor(DurableEcho).start().await?;
+    if std::env::var_os(WITH_SUBSCRIBERS).is_some() {
+        crate::balanced(&node).await?;
+        crate::audience::subscribe(&node.client(), index).await?;
+    }
     Err(node.fatal().await.into())
 }
 
 /// Runs a server of plain ractor_cluster with one actor for each caller, until the process is killed.
 pub async fn plain_host(port: u16) -> Result<(), Box<dyn Error>> {
     for _ in 0..CALLERS {
-        ractor::pg::join(GROUP.into(), vec![Actor::spawn(None, Echo, ()).await?.0.get_cell()]);
+        ractor::pg::join(GROUP.into(), vec![Actor::spawn(None, Echo(None), ()).await?.0.get_cell()]);
     }
     Ok(Actor::spawn(None, plain_server("host", port), ()).await?.1.await?)
 }

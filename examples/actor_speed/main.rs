@@ -2,11 +2,13 @@
 //!
 //! ```sh
 //! cargo run --release --example actor_speed
+//! SUBSCRIBERS=1 cargo run --release --example actor_speed    # measures subscriptions instead
 //! ```
 //!
 //! This process is a node that hosts no actors, so every call crosses a link. Two more processes are the other nodes,
 //! and a fourth is the server of plain ractor_cluster. All messages and replies have 64 bytes.
 
+mod audience;
 mod echo;
 
 use std::error::Error;
@@ -40,6 +42,9 @@ async fn measure() -> Outcome {
     let _plain_host = Process::start("plain", &[ports[3].to_string()])?;
     let node = echo::node(0, &addresses).start().await?;
     balanced(&node).await?;
+    if std::env::var_os(echo::WITH_SUBSCRIBERS).is_some() {
+        return audience::measure(&node).await;
+    }
 
     compare_calls(&node, ports[3]).await?;
     flood(&node, &hosts).await?;

@@ -12,9 +12,9 @@ use tenure::actor::{ActorCx, Sharded};
 pub const ROOMS: Sharded = Sharded::new("room").idle_timeout(Duration::from_secs(600)).fast_release();
 
 /// The messages of a room.
-#[derive(ractor_cluster::RactorClusterMessage)]
+#[derive(tenure::actor::Message)]
 pub enum Message {
-    /// An author says something.
+    /// An author says something, which the room publishes.
     Say(String, String),
     /// Asks for the number of lines since the room was opened on its present node.
     #[rpc]
@@ -43,6 +43,7 @@ impl Actor for Room {
             Message::Say(author, text) => {
                 *lines += 1;
                 self.record(&format!("{author:?} {text:?}"))?;
+                self.cx.publish(&(author, text))?;
             }
             // The caller may have stopped waiting.
             Message::Count(reply) => drop(reply.send(*lines)),

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt as _, future, stream};
 use protocol::coverage::sized;
 use tenure::Client;
-use tenure::actor::ShardedActors;
+use tenure::actor::{Next, ShardedActors, Subscription};
 use tenure::testing::ProcessCluster;
 
 use self::room::{Message, ROOMS};
@@ -42,6 +42,8 @@ async fn story(home: &Path, rooms: u64) -> u64 {
     let client = authors[0].client.clone();
     balanced(&client, 3).await;
 
+    let mut lines = authors[0].rooms.subscribe("0").await.expect("the room opens");
+
     for copy in 0..3 {
         while_writing(&mut authors, rooms, async {
             cluster.restart(copy).await.expect("the copy starts again");
@@ -64,10 +66,30 @@ async fn story(home: &Path, rooms: u64) -> u64 {
         balanced(&client, 3).await;
     })
     .await;
+    // This returns when the client's subscription to the room is in effect again.
+    drop(authors[0].rooms.subscribe::<()>("0").await.expect("the room runs"));
     while_writing(&mut authors, rooms, async {}).await;
     let answers = stream::iter(0..rooms).map(|room| authors[0].rooms.call(room.to_string(), Message::Count));
     answers.buffered(256).for_each(async |lines| assert!(lines.expect("each room answers") >= 2)).await;
+    check_lines(&mut lines, authors[0].round - 1).await;
     undisturbed_rounds
+}
+
+/// Checks that a subscriber has got the rounds of one author in order, or gaps in their place, up to the last round.
+async fn check_lines(lines: &mut Subscription<(String, String)>, last_round: u64) {
+    let (mut expected, mut has_gap) = (0, false);
+    while expected <= last_round {
+        let next = tokio::time::timeout(TIMEOUT, lines.next()).await.expect("the last line arrives");
+        match next.expect("the stream continues").expect("the line is readable") {
+            Next::Event((author, round)) if author == "ada" => {
+                let round: u64 = round.parse().expect("a number");
+                assert!(round == expected || (has_gap && round > expected), "round {round} in place of {expected}");
+                (expected, has_gap) = (round + 1, false);
+            }
+            Next::Event(_) => {}
+            Next::Gap => has_gap = true,
+        }
+    }
 }
 
 struct Author {
