@@ -14,6 +14,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
+from ._attempt.context import refuse_outside_step
 from ._base.tokens import Hidden
 from ._calls.options import SubmitOptions, TaskOptions
 from ._calls.signatures import takes
@@ -223,6 +224,8 @@ class Client:
         signal = describe_signal(value, id)
         call = call_of(kind, (), {})
         new = describe(call, {**options, "key": key})
+        if id is None:
+            refuse_outside_step(new["kind"], "give the signal an `id`, or send it inside a step")
         return Task(self._ends, signal_or_start(self._http, new, name, signal), function=function_of(call.kind))
 
     @overload

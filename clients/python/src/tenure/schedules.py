@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Any, Literal
 
+from ._attempt.context import refuse_outside_step
 from ._calls.options import TaskOptions
 from ._calls.project import Project
 from ._ends import Ends
@@ -95,6 +96,7 @@ class Schedules:
 
     def run(self, name: str) -> Task:
         """Submit the schedule's task immediately."""
+        refuse_outside_step(name, "run the schedule inside a step")
         # This is not retried: without a response, the task may be running, and a second one could run beside it.
         return Task(self._ends, self._http.send("POST", f"{_path(name)}/run").json()["id"])
 

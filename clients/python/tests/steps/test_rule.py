@@ -184,3 +184,14 @@ class Errors(unittest.TestCase):
             self.assertRaisesRegex(Stuck, "`mail` is submitted outside of a step.*`spawn`", deploy, workflow, workflow)
             deploy(correct, correct)
         assert mails == ["outside", "inside", "spawned"]
+
+    def test_a_signal_with_start_and_the_run_of_a_schedule_are_submissions(self) -> None:
+        def after_a_wait(submit: Callable[[], object]) -> Code:
+            return lambda run: (run.sleep("wait", DAY), submit())
+
+        client = tenure.Client("127.0.0.1:1")
+        signal = after_a_wait(lambda: client.signal_with_start("mail", "event", key="ann"))
+        schedule = after_a_wait(lambda: client.schedules.run("nightly"))
+        with mock.patch.object(client._http, "send", side_effect=AssertionError):
+            self.assertRaisesRegex(Stuck, "`mail` is submitted outside of a step.*an `id`", deploy, signal, signal)
+            self.assertRaisesRegex(Stuck, "`nightly` is submitted outside of a step", deploy, schedule, schedule)

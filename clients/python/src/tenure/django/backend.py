@@ -27,6 +27,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 
+from .._attempt.context import refuse_outside_step
 from .._base.transactions import open_transactions
 from .._forms.fields import decoded, result_of
 from .._submission.describe import describe
@@ -86,7 +87,10 @@ class TenureBackend(_Base):
         result = new_result(task, envelope)
 
         # Prepare the submission now, so that its errors are raised here, and not after the commit.
-        call = function_of(task.module_path).with_args(envelope)
+        function = function_of(task.module_path)
+        # The key is random, so it does not keep a workflow from repeating the submission.
+        refuse_outside_step(function.kind)
+        call = function.with_args(envelope)
         options = {**options_of(task), "key": once_key_of(result.id)}
         # `new` is the JSON of the submission. Users see the original arguments (`shown`), and not the envelope.
         new = describe(call, options=options, shown=Call(call.kind, tuple(args), kwargs))

@@ -79,6 +79,18 @@ class WithoutCluster(TestCase):
             results = tasks.approve.enqueue(), tasks.approve_async.enqueue()
         self.assertEqual([result.return_value for result in results], [["yes", 1], "yes"])
 
+    def test_a_workflow_enqueues_only_inside_a_step(self):
+        @tenure.task
+        def notify():
+            tenure.current().step("inside", lambda: tasks.echo.enqueue("inside").id)
+            tasks.echo.enqueue("outside")
+
+        tasks.seen.clear()
+        with self.captureOnCommitCallbacks(execute=True):
+            outside = "shop.tasks.echo` is submitted outside of a step"
+            self.assertRaisesRegex(tenure.Fatal, outside, tenure.testing.run, notify.with_args())
+        self.assertEqual(tasks.seen, ["inside"])
+
     def test_the_last_definition_of_a_path_runs(self):
         with self.captureOnCommitCallbacks(execute=True):
             result = twice.enqueue()
