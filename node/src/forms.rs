@@ -48,6 +48,7 @@ fn forms_never_change() {
             disk: Some(SlowDisk::Takes(700)),
             late_ms: Some(300),
             link: Some(actors::links::FailingLink { node: NodeId(10), fault: actors::links::LinkFault::Stalled }),
+            unlinked_voters: crate::cluster::symptoms::voter_list([NodeId(10), NodeId(11)].into_iter()),
             loss: Some(actors::links::PacketLoss { node: NodeId(10), percent: 20 }),
             cut_off_from: Some(NodeId(10)),
             other_history: Some((NodeId(10), ([127, 0, 0, 1], 7400).into())),

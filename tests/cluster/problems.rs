@@ -5,7 +5,7 @@ use api::types::{Activity, ClusterProblems, Part, ProblemCode};
 use serde_json::Value;
 
 use crate::command_line::{ask, out};
-use crate::support::{TestCluster, tenure};
+use crate::support::{TestCluster, lan, tenure};
 
 #[test]
 fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
@@ -43,10 +43,10 @@ fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
     cluster.until("only nodes with the log count problems", || has_counts(voters[0]) && !has_counts(member));
 
     cluster.processes.kill(voters[1]);
-    shows(&cluster, member, &["voter-down", "no-worker", "draining"]);
+    shows(&cluster, member, &["margin", "no-worker", "voter-down", "draining"]);
     cluster.processes.kill(voters[2]);
     for index in [voters[0], member] {
-        shows(&cluster, index, &["no-master", "voter-down", "voter-down", "no-worker", "draining"]);
+        shows(&cluster, index, &["no-master", "no-worker", "voter-down", "voter-down", "draining"]);
         cluster.until("the history and `top` work without a quorum", || {
             let top = tenure(&["--node", &addresses[index], "top"], cluster.processes.folder());
             text_of(&cluster, index, "/v1/history").contains("\"waiting\":1") && out(&top).contains("resize")
@@ -84,15 +84,46 @@ fn only_the_master_counts_a_task(cluster: &TestCluster, voters: &[usize]) {
     }
 }
 
+/// Waits until the first node has this margin, and one problem about it that begins like this.
+fn has_margin(cluster: &TestCluster, margin: u64, problem: &str) {
+    cluster.until(&format!("the margin is {margin}: {problem}"), || {
+        matches!(&cluster.problems(&ProblemCode::Margin)[..], [one] if one.starts_with(problem))
+            && cluster.metric(0, "tenure_margin") == Some(margin)
+    });
+}
+
+const NO_MARGIN: &str = "critical: one more failure stops the cluster";
+
 #[test]
-fn a_voter_that_is_down_is_critical_only_if_no_further_one_may_fail() {
+fn each_dead_voter_lowers_the_margin_and_its_removal_restores_nothing() {
     let mut cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (5, vec!["--voters=5".into()]));
-    cluster.until("all vote", || (0..5).all(|index| cluster.answer(index).part == Part::Voter));
-    for (index, severities) in [(4, &["warning"][..]), (3, &["critical"; 2])] {
-        cluster.processes.kill(index);
-        cluster.until(&format!("it reports {severities:?}"), || {
-            let found = cluster.problems(&ProblemCode::VoterDown);
-            found.iter().filter_map(|problem| problem.split(':').next()).eq(severities.iter().copied())
-        });
+    cluster.until("two voters may fail", || cluster.metric(0, "tenure_margin") == Some(2));
+    cluster.processes.kill(4);
+    has_margin(&cluster, 1, "warning: the cluster survives 1 more failure instead of 2: only 4 of 5 voters work");
+    cluster.processes.kill(3);
+    has_margin(&cluster, 0, &format!("{NO_MARGIN}: only 3 of 5 voters work"));
+    let dead = ["warning: the voter n4 is down", "warning: the voter n5 is down"];
+    cluster.until("both are named", || cluster.problems(&ProblemCode::VoterDown) == dead);
+
+    for node in ["n4", "n5"] {
+        cluster.until("it is removed", || ask(&cluster, &["node", "remove", node, "--force"]).status.success());
     }
+    has_margin(&cluster, 1, "warning: the cluster survives 1 more failure instead of 2: it has 3 voters instead of 5");
+}
+
+#[test]
+fn a_broken_link_between_the_followers_leaves_no_margin() {
+    let mut cluster = TestCluster::with(|settings| {
+        lan(settings);
+        settings.has_partitions = true;
+    });
+    cluster.processes.partition(&[&[1], &[2]]).expect("the files can be written");
+    // Until the first node is the master, the master misses one voter.
+    cluster.until("the link is named", || {
+        ask(&cluster, &["master", "transfer", "n1"]);
+        let found = cluster.problems(&ProblemCode::Margin).concat();
+        found.starts_with(&format!("{NO_MARGIN}: the link between")) && !found.contains("n1")
+    });
+    cluster.processes.heal().expect("the files can be removed");
+    cluster.until("the margin is back", || cluster.metric(0, "tenure_margin") == Some(1));
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use actors::links::{FailingLink, LinkFault, PacketLoss};
 use api::parse::duration_text;
 use protocol::NodeId;
+use protocol::state::MAX_VOTERS;
 
 /// The symptoms of one node. A healthy node has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,9 @@ pub(crate) struct Symptoms {
     pub(crate) late_ms: Option<u32>,
     /// A link that keeps failing, or cannot be opened.
     pub(crate) link: Option<FailingLink>,
+    /// Set by a voter that is not the leader: all other voters to which its links fail. They decide whether the voters
+    /// could elect a master without the present one.
+    pub(crate) unlinked_voters: VoterList,
     /// The link with the heaviest packet loss.
     pub(crate) loss: Option<PacketLoss>,
     /// The working master that this node cannot reach.
@@ -30,6 +34,14 @@ pub(crate) struct Symptoms {
     /// True if this node is a voter and has known no working master for some seconds. Gossip keeps naming the last
     /// master, so other nodes need this to tell an outage from their own isolation.
     pub(crate) is_leaderless: bool,
+}
+
+/// Some of the other voters, at the beginning of an array, so that [`Symptoms`] can be copied.
+pub(crate) type VoterList = [Option<NodeId>; MAX_VOTERS - 1];
+
+/// Returns a list of the first voters that fit.
+pub(crate) fn voter_list(mut voters: impl Iterator<Item = NodeId>) -> VoterList {
+    std::array::from_fn(|_| voters.next())
 }
 
 /// A disk that delays the log or the node's commands.
@@ -56,6 +68,9 @@ impl Symptoms {
             disk: tags.get(SLOW).and_then(disk),
             late_ms: tags.get(LATE).and_then(|ms| ms.parse().ok()),
             link: node_and_detail(LINK).and_then(|(node, word)| Some(FailingLink { node, fault: fault(word)? })),
+            unlinked_voters: voter_list(
+                tags.get(UNLINKED).into_iter().flat_map(|list| list.split(',')).filter_map(parse_node),
+            ),
             loss: node_and_detail(LOSS)
                 .and_then(|(node, percent)| Some(PacketLoss { node, percent: percent.parse().ok()? })),
             cut_off_from: tags.get(CUT).and_then(|node| parse_node(node)),
@@ -70,10 +85,12 @@ impl Symptoms {
             SlowDisk::Takes(ms) => ms.to_string(),
             SlowDisk::Hangs => HANGS.to_owned(),
         };
+        let unlinked = Vec::from_iter(self.unlinked_voters.iter().flatten().map(NodeId::to_string));
         let all = [
             (SLOW, self.disk.map(disk)),
             (LATE, self.late_ms.map(|ms| ms.to_string())),
             (LINK, self.link.map(|FailingLink { node, fault }| format!("{node}.{}", fault.as_str()))),
+            (UNLINKED, (!unlinked.is_empty()).then(|| unlinked.join(","))),
             (LOSS, self.loss.map(|PacketLoss { node, percent }| format!("{node}.{percent}"))),
             (CUT, self.cut_off_from.map(|node| node.to_string())),
             (HISTORY, self.other_history.map(|(node, addr)| format!("{node}.{addr}"))),
@@ -199,6 +216,7 @@ const SLOW: &str = "slow";
 const HANGS: &str = "hangs";
 const LATE: &str = "late";
 const LINK: &str = "link";
+const UNLINKED: &str = "unlinked";
 const LOSS: &str = "loss";
 const CUT: &str = "cut";
 const HISTORY: &str = "history";
@@ -217,6 +235,7 @@ mod tests {
                 disk: Some(disk),
                 late_ms: Some(300),
                 link: Some(FailingLink { node, fault }),
+                unlinked_voters: voter_list([node, NodeId(7)].into_iter()),
                 loss: Some(PacketLoss { node, percent: 20 }),
                 cut_off_from: Some(node),
                 other_history: Some((node, ([127, 0, 0, 1], 7400).into())),
@@ -240,7 +259,7 @@ mod tests {
     #[test]
     fn values_of_a_later_release_are_ignored() {
         for value in ["", ".", "x", "a.new-fault", "a.999", "-1", "99999999999999999999"] {
-            let tags = [SLOW, LATE, LINK, LOSS, CUT, HISTORY].map(|tag| (tag.to_owned(), value.to_owned()));
+            let tags = [SLOW, LATE, LINK, UNLINKED, LOSS, CUT, HISTORY].map(|tag| (tag.to_owned(), value.to_owned()));
             assert_eq!(Symptoms::from_tags(&tags.into()), Symptoms::default(), "{value}");
         }
     }

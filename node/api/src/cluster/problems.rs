@@ -19,6 +19,9 @@ endpoints! {
 pub struct ClusterProblems {
     /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
+    /// The number of further voters that may fail, whichever they are, without stopping the cluster. Null if the node
+    /// knows no working master, or could not check the voters.
+    pub margin: Option<usize>,
     /// The problems, with critical problems first. At most ten problems with the same code and severity are listed.
     pub problems: Vec<ClusterProblem>,
     /// The number of further problems that are not listed.
@@ -71,6 +74,9 @@ words! {
         NoMaster = "no-master",
         /// The responding node has seen more than three changes of the master within 15 minutes.
         MasterChanges = "master-changes",
+        /// The cluster survives fewer failures than its target number of voters allows, because voters are missing or
+        /// down, or because links between them are broken.
+        Margin = "margin",
         /// A voter is not responding. The subject is the node.
         VoterDown = "voter-down",
         /// At least ten nodes, and at least a tenth of all nodes, are not responding.

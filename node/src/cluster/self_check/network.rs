@@ -17,9 +17,9 @@
 
 use std::collections::BTreeMap;
 
-use actors::links::{FailingLink, PacketLoss, Peer, Troubles};
+use actors::links::{FailingLink, LinkFault, PacketLoss, Peer, Troubles};
 use membership::{Member, MemberState, View};
-use protocol::effects::Part;
+use protocol::effects::{Part, Role};
 use protocol::replica::Status;
 use protocol::{NodeId, Profile};
 
@@ -27,7 +27,7 @@ use super::{INTERVAL, with_hysteresis};
 use crate::cluster::gossip;
 use crate::cluster::member_tags::{foreign_cluster, part};
 use crate::cluster::reach::WithoutGossip;
-use crate::cluster::symptoms::Symptoms;
+use crate::cluster::symptoms::{Symptoms, VoterList, voter_list};
 use crate::cluster::unheard_voters::VoterProcess;
 
 /// The input of one check.
@@ -86,8 +86,12 @@ impl NetworkCheck {
     /// Returns the symptoms of the network, and the linked nodes that gossip does not reach.
     pub(super) fn update(&mut self, seen: &Observation<'_>) -> (Symptoms, WithoutGossip) {
         self.leaderless = if seen.status.master_fresh { 0 } else { self.leaderless.saturating_add(1) };
+        let faults = self.link_faults(seen);
+        // Only one failing link is published with its cause. The link to the master is preferred.
+        let to_master = seen.view.master.and_then(|(_, master)| faults.get_key_value(&master));
         let symptoms = Symptoms {
-            link: self.failing_link(seen),
+            link: to_master.or_else(|| faults.first_key_value()).map(|(&node, &fault)| FailingLink { node, fault }),
+            unlinked_voters: unlinked_voters(seen.status, &faults),
             loss: self.loss(seen.troubles.loss),
             cut_off_from: self.cut_off_from(seen),
             other_history: seen.troubles.other_histories.first().map(|process| (process.node, process.addr)),
@@ -97,8 +101,8 @@ impl NetworkCheck {
         (symptoms, self.without_gossip(seen))
     }
 
-    /// Returns a failing link, if there is one. The link to the master is preferred.
-    fn failing_link(&mut self, seen: &Observation<'_>) -> Option<FailingLink> {
+    /// Returns the nodes to which the links fail, each with the cause.
+    fn link_faults(&mut self, seen: &Observation<'_>) -> BTreeMap<NodeId, LinkFault> {
         let dials = &seen.troubles.dials;
         // The members are visited only if a dial has failed, because a large cluster has thousands.
         let members = (!dials.is_empty()).then(|| seen.view.active()).into_iter().flatten();
@@ -111,8 +115,7 @@ impl NetworkCheck {
             let address = seen.view.members[&node].link;
             faults.insert(node, dials[&address]);
         }
-        let to_master = seen.view.master.and_then(|(_, master)| faults.get_key_value(&master));
-        to_master.or_else(|| faults.first_key_value()).map(|(&node, &fault)| FailingLink { node, fault })
+        faults
     }
 
     /// Returns the master if it works according to gossip, but this node has had no link to it for some time.
@@ -155,6 +158,14 @@ impl Observation<'_> {
     }
 }
 
+/// Returns the value of [`Symptoms::unlinked_voters`]. The leader publishes the voters that it does not hear instead. A
+/// link that was dropped silently does not count, because its replacement works.
+fn unlinked_voters(status: &Status, faults: &BTreeMap<NodeId, LinkFault>) -> VoterList {
+    let is_follower = status.part == Part::Voter && status.role != Role::Leader;
+    let is_unlinked = |voter: &NodeId| is_follower && faults.get(voter).is_some_and(|it| *it != LinkFault::Dropped);
+    voter_list(status.voters.iter().copied().filter(is_unlinked))
+}
+
 /// Returns the process of a member, and true if gossip lists it as alive. A suspected member may be dead.
 fn process_and_liveness(member: &Member) -> (VoterProcess, bool) {
     ((member.node, member.incarnation), member.state == MemberState::Alive)
@@ -183,7 +194,7 @@ const UNLINKED_CHECKS: u32 = 10;
 mod tests {
     use std::sync::Arc;
 
-    use actors::links::{LinkFault, LinkRole};
+    use actors::links::LinkRole;
     use protocol::{Epoch, Incarnation, Nanos};
 
     use super::*;
@@ -282,6 +293,17 @@ mod tests {
         Arc::make_mut(&mut bench.master().tags).extend(Symptoms { is_leaderless: true, ..Symptoms::default() }.tags());
         let link = Some(FailingLink { node: NodeId(1), fault: LinkFault::Handshake });
         assert_eq!(bench.after(10).0, Symptoms { link, ..Symptoms::default() });
+    }
+
+    #[test]
+    fn a_follower_names_every_voter_to_which_its_link_is_broken() {
+        let mut bench = Bench::new();
+        (bench.status.part, bench.status.voters) = (Part::Voter, (1..=5).map(NodeId).collect());
+        let faults = [(2, LinkFault::Stalled), (3, LinkFault::Dropped), (5, LinkFault::Closed), (9, LinkFault::Closed)];
+        bench.troubles.failing = faults.map(|(node, fault)| (NodeId(node), fault)).into();
+        assert_eq!(bench.after(1).0.unlinked_voters, voter_list([NodeId(2), NodeId(5)].into_iter()));
+        bench.status.role = Role::Leader;
+        assert_eq!(bench.after(1).0.unlinked_voters, VoterList::default());
     }
 
     #[test]

@@ -70,6 +70,11 @@ const CLUSTER: &[Metric] = &[
     gauge("tenure_epoch_since_seconds", "Unix time at which this node entered its epoch."),
     counter("tenure_elections_won_total", "Elections that this node has won."),
     gauge("tenure_voters", "Number of voters."),
+    gauge(
+        "tenure_margin",
+        "Number of further voters that may fail without stopping the cluster. Only nodes that hold the log and know a \
+         master report this.",
+    ),
     gauge("tenure_members", "Nodes that this node sees as `alive`, `suspect`, `unreachable` or `left`.").by(&["state"]),
     counter("tenure_invariant_violations_total", "Violations of the cluster's invariants that this node has detected.")
         .by(&["rule"]),

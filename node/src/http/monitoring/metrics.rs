@@ -16,6 +16,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use api::cluster::monitoring;
+use api::types::ClusterProblems;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use protocol::ClusterTime;
@@ -143,13 +144,16 @@ fn add_status(page: &mut MetricsPage, status: &Status) {
     page.gauge("tenure_voters", status.voters.len() as u64);
 }
 
-fn add_problems(page: &mut MetricsPage, (counts, unchecked): (problems::ProblemCounts, usize)) {
+fn add_problems(page: &mut MetricsPage, (counts, found): (problems::ProblemCounts, ClusterProblems)) {
     if page.begin("tenure_problems") {
         for ((severity, code), count) in counts {
             page.sample("tenure_problems", &[("code", code.as_str()), ("severity", severity.as_str())], count);
         }
     }
-    page.gauge("tenure_unchecked", unchecked as u64);
+    page.gauge("tenure_unchecked", found.unchecked.len() as u64);
+    if let Some(margin) = found.margin {
+        page.gauge("tenure_margin", margin as u64);
+    }
 }
 
 fn add_members(page: &mut MetricsPage, members: &[Member]) {

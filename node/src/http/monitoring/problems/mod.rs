@@ -16,6 +16,7 @@ mod archive;
 mod data;
 mod failing;
 mod fleet;
+mod margin;
 mod nodes;
 mod report;
 mod runs;
@@ -62,17 +63,17 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
     Ok(report.finish())
 }
 
-/// Returns the numbers of problems and of incomplete checks, for a scrape. It leaves out dead tasks, because their
-/// search may visit all tasks.
+/// Returns the numbers of problems and their list, for a scrape. It leaves out dead tasks, because their search may
+/// visit all tasks.
 pub(super) async fn for_metrics(
     state: &HttpState,
     status: &Status,
     client: Client,
     workers: &CachedWorkers,
-) -> (ProblemCounts, usize) {
+) -> (ProblemCounts, ClusterProblems) {
     let report = ProblemReport::new(TIMEOUT);
     run_bounded_checks(state, status, client, workers, &report).await;
-    (report.counts(), report.finish().unchecked.len())
+    (report.counts(), report.finish())
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.

@@ -58,6 +58,10 @@ impl ProblemReport {
         }
     }
 
+    pub(super) fn set_margin(&self, margin: usize) {
+        self.found.lock().list.margin = Some(margin);
+    }
+
     /// Returns the problems, the most urgent first.
     pub(super) fn finish(self) -> ClusterProblems {
         let mut found = std::mem::take(&mut self.found.lock().list);

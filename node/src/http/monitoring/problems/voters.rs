@@ -1,4 +1,4 @@
-//! The check for voters that take no part in the quorum.
+//! The check for voters that take no part in the quorum, and for the margin that the other voters leave.
 //!
 //! This is one of the checks that list the problems of a cluster for operators. Any node may run it, and that node's
 //! own view can mislead: a voter that it cannot reach may work well with the master. So the check combines gossip, this
@@ -18,14 +18,15 @@ use protocol::state::{Query, RosterView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{ProblemReport, critical_if, warning};
+use super::margin::VoterGraph;
+use super::report::{ProblemReport, warning};
 use crate::cluster::node_access::{Member, NodeAccess, name_of};
 use crate::cluster::reach::{MAY_BE_CUT_OFF, Reachability};
 use crate::cluster::symptoms::{self, Symptoms};
 use crate::cluster::unheard_voters::VoterProcess;
 
 /// Checks the voters. `master` is a client for the master, if there is one. A node without the log (`Part::Outside`)
-/// does not know the voters, and reads them through `client`.
+/// knows the voters only from the roster.
 pub(super) async fn check(
     node: &dyn NodeAccess,
     status: &Status,
@@ -33,8 +34,9 @@ pub(super) async fn check(
     master: Option<&Client>,
     report: &ProblemReport,
 ) -> Result<(), Error> {
+    let RosterView { roster, .. } = client.read_as(Query::Roster).await?;
     let voters: Vec<NodeId> = match status.part {
-        Part::Outside => RosterView::try_from(client.read(Query::Roster).await?)?.roster.voters.into_iter().collect(),
+        Part::Outside => roster.voters.into_iter().collect(),
         Part::Learner | Part::Voter => status.voters.clone(),
     };
     let (members, reach) = (node.members(), node.reach());
@@ -53,10 +55,14 @@ pub(super) async fn check(
     let master = master.filter(|_| status.role != Role::Leader && voters.iter().any(is_in_doubt));
     let (heard, seats) = tokio::join!(heard_by(master), super::seats::check(voters.len(), &members, client, report));
     facts.heard.extend(heard);
-    facts
-        .problems(&voters, |voter| node.last_alarms(voter).symptoms)
-        .into_iter()
-        .for_each(|problem| report.add(problem));
+    let symptoms_of = |voter| node.last_alarms(voter).symptoms;
+    facts.problems(&voters, symptoms_of).into_iter().for_each(|problem| report.add(problem));
+    // Without a master, either the cluster has stopped already, or this node is cut off and cannot judge it.
+    if status.master_fresh {
+        let graph = facts.graph(roster.target.into(), &voters, symptoms_of);
+        report.set_margin(graph.margin());
+        graph.problem(|voter| name_of(&members, voter)).into_iter().for_each(|problem| report.add(problem));
+    }
     seats
 }
 
@@ -92,6 +98,17 @@ impl VoterSymptoms<'_> {
             && self.unheard.iter().any(|&(node, missed)| node == voter && listed <= Some(missed))
     }
 
+    /// Returns the working voters, and the links between them that either end reports as broken.
+    fn graph(&self, target: usize, voters: &[NodeId], symptoms_of: impl Fn(NodeId) -> Symptoms) -> VoterGraph {
+        let working = Vec::from_iter(voters.iter().copied().filter(|&it| self.runs(it) && !self.is_unheard(it)));
+        let broken_links_of = |&one: &NodeId| {
+            let others = symptoms_of(one).unlinked_voters.into_iter().flatten();
+            others.filter(|other| working.contains(other)).map(move |other| (one.min(other), one.max(other)))
+        };
+        let broken_links = working.iter().flat_map(broken_links_of).collect();
+        VoterGraph { target, voters: voters.len(), working, broken_links }
+    }
+
     /// Returns a problem for each voter that takes no part in the quorum.
     fn problems(&self, voters: &[NodeId], symptoms_of: impl Fn(NodeId) -> Symptoms) -> Vec<ClusterProblem> {
         let may_be_cut_off = !self.has_master && self.reach.may_be_cut_off(voters, self.members);
@@ -104,15 +121,11 @@ impl VoterSymptoms<'_> {
                 Some(("is down", RESTART.to_owned()))
             }
         };
-        let down: Vec<_> = voters.iter().filter_map(|&voter| Some((voter, fault(voter)?))).collect();
-        let (alive, quorum) = (voters.len() - down.len(), voters.len() / 2 + 1);
-        let margin = if alive == quorum { "; one more failure stops the cluster" } else { "" };
-        let problems = down.into_iter().map(|(voter, (state, hint))| {
-            let name = name_of(self.members, voter);
-            let message = format!("the voter {} {state}{margin}", name.escape_debug());
-            critical_if(alive <= quorum, warning(ProblemCode::VoterDown, &name, message, hint))
-        });
-        problems.collect()
+        let problem = |&voter: &NodeId| {
+            let (name, (state, hint)) = (name_of(self.members, voter), fault(voter)?);
+            Some(warning(ProblemCode::VoterDown, &name, format!("the voter {} {state}", name.escape_debug()), hint))
+        };
+        voters.iter().filter_map(problem).collect()
     }
 
     /// Returns the state of a running voter that the master does not hear from, and the remedy.
@@ -134,7 +147,6 @@ const RESTART: &str = "start it again with its data directory, or check its netw
 
 #[cfg(test)]
 mod tests {
-    use api::types::Severity;
     use protocol::Incarnation;
 
     use super::*;
@@ -158,7 +170,8 @@ mod tests {
             ..facts(&members, &reach)
         };
         let [problem] = &problems(&missing(17))[..] else { panic!("one voter is down") };
-        assert!(problem.severity == Severity::Critical && problem.message.starts_with("the voter n3 runs, but"));
+        assert!(problem.message.starts_with("the voter n3 runs, but"));
+        assert_eq!([17, 16].map(|it| missing(it).graph(3, &VOTERS, |_| Symptoms::default()).margin()), [0, 1]);
         assert_eq!(problems(&missing(16)), []);
         let hung = missing(17).problems(&VOTERS, |_| Symptoms { disk: Some(SlowDisk::Hangs), ..Symptoms::default() });
         assert!(hung[0].message.contains("its disk") && !hung[0].hint.contains("network"), "{hung:?}");
@@ -171,6 +184,20 @@ mod tests {
         assert_eq!(problems(&VoterSymptoms { heard: vec![NodeId(3)], ..facts(&members, &reach) }), []);
         let [problem] = &problems(&facts(&members, &reach))[..] else { panic!("one voter is down") };
         assert!(problem.message.starts_with("the voter n3 is down"), "{problem:?}");
+    }
+
+    #[test]
+    fn a_link_is_broken_if_one_end_says_so_and_both_ends_work() {
+        let broken_links = |third| {
+            let (members, reach) = (voters(&[Alive, Alive, third]), Reachability::default());
+            let symptoms_of = |voter| {
+                let mut symptoms = Symptoms::default();
+                symptoms.unlinked_voters[0] = (voter == NodeId(2)).then_some(NodeId(3));
+                symptoms
+            };
+            Vec::from_iter(facts(&members, &reach).graph(3, &VOTERS, symptoms_of).broken_links)
+        };
+        assert_eq!([Alive, Unreachable].map(broken_links), [vec![(NodeId(2), NodeId(3))], Vec::new()]);
     }
 
     #[test]

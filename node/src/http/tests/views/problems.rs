@@ -15,9 +15,34 @@ use crate::http::tests::actors::host::Host;
 use crate::http::tests::two_teams::unlimited;
 
 async fn problems(fixture: &Fixture) -> Vec<String> {
-    let answer = fixture.get("/v1/problems").await;
+    let answer = without_dead_voters(fixture).await;
     assert_eq!(answer["unchecked"], json!([]));
     rows(&answer["problems"], &["severity", "message"])
+}
+
+/// Returns the list of problems, without the warnings about voters. Its first problem is the margin or the master.
+async fn without_dead_voters(fixture: &Fixture) -> Value {
+    let mut answer = fixture.get("/v1/problems").await;
+    answer["problems"].as_array_mut().unwrap().retain(|problem| problem["code"] != "voter-down");
+    answer
+}
+
+#[tokio::test]
+async fn a_dead_voter_is_a_warning_and_the_margin_is_known_only_with_a_master() {
+    let fixture = fixture();
+    let answer = fixture.get("/v1/problems").await;
+    assert_eq!(
+        rows(&answer["problems"], &["severity", "code", "subject"]),
+        ["critical margin ", "warning voter-down n3"]
+    );
+    assert_eq!(answer["margin"], 0);
+    assert!(fixture.metrics().await.contains("\ntenure_margin 0\n"));
+
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    let answer = fixture.get("/v1/problems").await;
+    assert_eq!(rows(&answer["problems"], &["code"]), ["no-master", "voter-down", "voter-down"]);
+    assert_eq!(answer["margin"], Value::Null);
+    assert!(!fixture.metrics().await.contains("\ntenure_margin "));
 }
 
 #[tokio::test]
@@ -32,21 +57,21 @@ async fn stuck_work_is_reported_with_its_reason_also_without_a_quorum() {
     }
     fixture.post("/v1/kinds/bill/pause", json!({})).await.unwrap();
     let expected = [
-        "critical the voter n3 is down; one more failure stops the cluster",
+        "critical one more failure stops the cluster: only 2 of 3 voters work",
         "critical no worker can run 1 waiting task of the kind `mail`",
         "critical no worker can run 1 waiting task of the kind `render`: none has gpu=yes",
         "warning the kind `bill` is paused, with 1 waiting task",
         "warning 1 recent dead task, failed or lost without a replay",
     ];
     assert_eq!(problems(&fixture).await, expected);
-    let named = rows(&fixture.get("/v1/problems").await["problems"], &["code", "subject", "task"]);
+    let named = rows(&without_dead_voters(&fixture).await["problems"], &["code", "subject", "task"]);
     assert_eq!(named[1..], ["no-worker mail null", "no-worker render t3", "paused bill null", "dead-tasks  null"]);
     assert!(!fixture.metrics().await.contains("code=\"dead-tasks\""));
 
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     let unled = problems(&fixture).await;
     assert!(unled[0].starts_with("critical no quorum: 1 of 3 voters"), "{unled:?}");
-    assert_eq!(unled[3..], expected[1..]);
+    assert_eq!(unled[1..], expected[1..]);
     fixture.toy.has_quorum.store(true, Ordering::SeqCst);
 
     fixture.post("/v1/tasks:replay", json!({ "all": true })).await.unwrap();
@@ -151,10 +176,10 @@ async fn a_stalled_archive_is_a_warning_until_the_quota_is_full() {
     assert_eq!(alarms(&fixture).await[0], "critical archive-stalled");
 }
 
-/// Returns the problems other than the voter's problem, after it has found each of them in the metrics.
+/// Returns the problems that the dead voter does not cause, after it has found each of them in the metrics.
 async fn alarms(fixture: &Fixture) -> Vec<String> {
     let metrics = fixture.metrics().await;
-    let mut answer = fixture.get("/v1/problems").await;
+    let mut answer = without_dead_voters(fixture).await;
     for problem in answer["problems"].as_array().unwrap() {
         let series = format!("tenure_problems{{code={},severity={}}} ", problem["code"], problem["severity"]);
         assert!(metrics.contains(&series), "{series}\n{metrics}");
