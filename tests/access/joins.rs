@@ -5,6 +5,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use api::client::Cluster;
+use api::cluster::{problems, status};
 use api::types::{NewTask, TaskState};
 use nix::sys::signal::Signal;
 use security::Secret;
@@ -29,6 +31,17 @@ fn run_there(cluster: &TestCluster) {
 fn read_large_output(cluster: &TestCluster) {
     let printed = ask(cluster, &["submit", "exec", "--needs=place=edge", "--wait", "--", "seq", "300000"]);
     assert_eq!((printed.status.code(), printed.stdout.len()), (Some(0), 1_988_895), "{}", err(&printed));
+}
+
+/// Asks the worker for the problems. It may not send every query that a member may.
+fn completes_its_checks(cluster: &TestCluster) {
+    cluster.until("the worker completes all checks", || {
+        let listed = cluster.wait(cluster.client.fetch(status::MEMBERS.at(()))).expect("a node answers");
+        let worker = listed.members.into_iter().find(|member| member.label == "w1");
+        let Some(address) = worker.and_then(|worker| worker.http.flatten()) else { return false };
+        let found = cluster.wait(Cluster::new([address]).fetch(problems::LIST.at(())));
+        found.is_ok_and(|found| found.unchecked.is_empty())
+    });
 }
 
 /// Waits until a node has exited on its own, without an error.
@@ -61,6 +74,7 @@ fn a_worker_without_the_secret_works_until_it_is_removed() {
     let worker = machine.start(&[&flag]);
     run_there(&cluster);
     read_large_output(&cluster);
+    completes_its_checks(&cluster);
 
     let second = ["node", "--ephemeral", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", &flag];
     let second = tenure(&second, folder.path());

@@ -86,6 +86,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn suspects_wrong_secret(&self) -> bool {
         false
     }
+    /// Returns true if this node has joined with a token, and may therefore only ask what a submitter may.
+    fn has_joined_with_token(&self) -> bool {
+        false
+    }
     /// Returns a new join token that names these addresses, or `None` if this node cannot issue certificates.
     fn join_token(&self, _addresses: Vec<String>) -> Option<JoinToken> {
         None

@@ -162,6 +162,10 @@ impl NodeAccess for NodeInternals {
         self.keyring.as_ref().is_some_and(|keyring| keyring.suspects_wrong_secret())
     }
 
+    fn has_joined_with_token(&self) -> bool {
+        self.keyring.as_ref().is_some_and(|keyring| keyring.worker().is_some())
+    }
+
     fn join_token(&self, addresses: Vec<String>) -> Option<JoinToken> {
         self.keyring.as_ref()?.join_token(addresses)
     }

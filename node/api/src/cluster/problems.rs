@@ -48,6 +48,10 @@ pub struct ClusterProblem {
     /// The name of the affected node, task type, schedule or shard set, depending on `code`. Empty if the problem
     /// concerns the whole cluster.
     pub subject: String,
+    /// Present only if the problem belongs to an application, and not to the operator of the cluster: the longest
+    /// prefix of a token or a quota with which the subject begins. Empty if there is no such prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
     /// A human-readable description of the problem.
     pub message: String,
     /// A suggestion for what to do next.

@@ -60,9 +60,10 @@ pub const SUBJECTS: [(&str, &[Metric]); 8] = [
 const CLUSTER: &[Metric] = &[
     gauge(
         "tenure_problems",
-        "Problems that `/v1/problems` lists or omits, except `dead-tasks`. Only nodes that hold the log report this.",
+        "Problems that `/v1/problems` lists or omits, except `dead-tasks`. The `owner` is `cluster`, or \
+         `application` with its `prefix`. Only nodes that hold the log report this.",
     )
-    .by(&["code", "severity"]),
+    .by(&["code", "severity", "owner", "prefix"]),
     gauge("tenure_unchecked", "Checks for problems that the node could not complete."),
     gauge("tenure_has_master", "1 if this node knows a working master, otherwise 0."),
     gauge("tenure_is_master", "1 if this node is the master, otherwise 0."),

@@ -146,8 +146,12 @@ fn add_status(page: &mut MetricsPage, status: &Status) {
 
 fn add_problems(page: &mut MetricsPage, (counts, found): (problems::ProblemCounts, ClusterProblems)) {
     if page.begin("tenure_problems") {
-        for ((severity, code), count) in counts {
-            page.sample("tenure_problems", &[("code", code.as_str()), ("severity", severity.as_str())], count);
+        for ((severity, code, prefix), count) in counts {
+            // Prometheus does not tell an empty label from a missing one, so the owner needs a label of its own.
+            let (owner, prefix) = prefix.as_deref().map_or(("cluster", ""), |prefix| ("application", prefix));
+            let labels =
+                [("code", code.as_str()), ("severity", severity.as_str()), ("owner", owner), ("prefix", prefix)];
+            page.sample("tenure_problems", &labels, count);
         }
     }
     page.gauge("tenure_unchecked", found.unchecked.len() as u64);

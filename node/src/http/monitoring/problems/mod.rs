@@ -18,6 +18,7 @@ mod failing;
 mod fleet;
 mod margin;
 mod nodes;
+mod owners;
 mod report;
 mod runs;
 mod seats;
@@ -36,6 +37,7 @@ use protocol::access::NodeRequest;
 use protocol::replica::Status;
 use sdk::client::{Client, ClientInternals as _};
 
+use self::owners::Prefixes;
 pub(super) use self::report::ProblemCounts;
 use self::report::ProblemReport;
 use super::workers::CachedWorkers;
@@ -112,6 +114,9 @@ async fn run_bounded_checks(
         report.check(stalls::NAME, stalls::all(client, report)),
         report.check("workers", failing::places(client, workers, report)),
         report.check("actors", actors::all(client, report)),
+        report.check("prefixes of applications", async {
+            Prefixes::read(&*state.node).await.map(|prefixes| report.set_prefixes(prefixes))
+        }),
     );
 }
 

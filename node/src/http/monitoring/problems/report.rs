@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use protocol::sorting::OrderBy as _;
 use sdk::error::Error;
 
+use super::owners::Prefixes;
+
 /// The problems that were found so far.
 pub(super) struct ProblemReport {
     found: Mutex<FoundProblems>,
@@ -22,11 +24,14 @@ pub(super) struct ProblemReport {
 #[derive(Default)]
 struct FoundProblems {
     list: ClusterProblems,
-    counts: ProblemCounts,
+    /// The subjects of all problems, including the problems that the list omits.
+    subjects: BTreeMap<(Severity, ProblemCode), Vec<String>>,
+    prefixes: Prefixes,
 }
 
-/// The number of problems for each severity and code, including the problems that the list omits.
-pub(in crate::http::monitoring) type ProblemCounts = BTreeMap<(Severity, ProblemCode), u64>;
+/// The number of problems for each severity, code and prefix, including the problems that the list omits. The problems
+/// of the cluster have no prefix.
+pub(in crate::http::monitoring) type ProblemCounts = BTreeMap<(Severity, ProblemCode, Option<String>), u64>;
 
 impl ProblemReport {
     pub(super) fn new(timeout: Duration) -> Self {
@@ -48,10 +53,10 @@ impl ProblemReport {
 
     /// Counts a problem, and lists it unless the list already has enough problems with its severity and code.
     pub(super) fn add(&self, problem: ClusterProblem) {
-        let FoundProblems { list, counts } = &mut *self.found.lock();
-        let same_kind = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
-        *same_kind += 1;
-        if *same_kind <= SAME_KIND_MAX {
+        let FoundProblems { list, subjects, .. } = &mut *self.found.lock();
+        let same_kind = subjects.entry((problem.severity.clone(), problem.code.clone())).or_default();
+        same_kind.push(problem.subject.clone());
+        if same_kind.len() <= SAME_KIND_MAX {
             list.problems.push(problem);
         } else {
             list.omitted += 1;
@@ -62,9 +67,14 @@ impl ProblemReport {
         self.found.lock().list.margin = Some(margin);
     }
 
+    pub(super) fn set_prefixes(&self, prefixes: Prefixes) {
+        self.found.lock().prefixes = prefixes;
+    }
+
     /// Returns the problems, the most urgent first.
     pub(super) fn finish(self) -> ClusterProblems {
-        let mut found = std::mem::take(&mut self.found.lock().list);
+        let FoundProblems { list: mut found, prefixes, .. } = self.found.into_inner();
+        found.problems.iter_mut().for_each(|problem| problem.prefix = prefixes.of(&problem.code, &problem.subject));
         found
             .problems
             .order_by_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
@@ -73,14 +83,20 @@ impl ProblemReport {
     }
 
     pub(super) fn counts(&self) -> ProblemCounts {
-        self.found.lock().counts.clone()
+        let (found, mut counts) = (self.found.lock(), ProblemCounts::new());
+        for ((severity, code), subjects) in &found.subjects {
+            for subject in subjects {
+                *counts.entry((severity.clone(), code.clone(), found.prefixes.of(code, subject))).or_default() += 1;
+            }
+        }
+        counts
     }
 }
 
 /// Returns a problem that needs attention.
 pub(super) fn warning(code: ProblemCode, subject: &str, message: String, hint: impl Into<String>) -> ClusterProblem {
     let (severity, subject) = (Severity::Warning, subject.to_owned());
-    ClusterProblem { code, severity, subject, message, hint: hint.into(), task: None }
+    ClusterProblem { code, severity, subject, prefix: None, message, hint: hint.into(), task: None }
 }
 
 /// Returns the same problem, as a critical one if the condition holds.
@@ -89,4 +105,4 @@ pub(super) fn critical_if(is_critical: bool, problem: ClusterProblem) -> Cluster
 }
 
 /// The greatest number of problems with the same code and severity. More would hide the other ones.
-const SAME_KIND_MAX: u64 = 10;
+const SAME_KIND_MAX: usize = 10;

@@ -1,6 +1,7 @@
 //! Tests of the list of problems. One voter of the fixture is always down.
 
 use api::coordination::shards::{self, NewShardMember};
+use protocol::access::{Access, ClientRole};
 use protocol::state::{
     ActorAction, ActorId, ActorOperation, Capacity, KeyOperation, NewMessage, Outside, Program, Query, Resource, Sent,
     SetPurpose, TaskSpec, Transaction,
@@ -93,7 +94,44 @@ async fn many_problems_of_one_sort_hide_no_full_quota() {
     }
     assert_eq!(problems(&fixture).await[11..], ["warning the data takes 92 % of the quota of 64 MiB"]);
     assert_eq!(fixture.get("/v1/problems").await["omitted"], 20);
-    assert!(fixture.metrics().await.contains("{code=\"no-worker\",severity=\"critical\"} 30\n"));
+    assert!(
+        fixture.metrics().await.contains(r#"{code="no-worker",severity="critical",owner="application",prefix=""} 30"#)
+    );
+}
+
+#[tokio::test]
+async fn the_problem_of_an_application_has_the_longest_prefix_of_a_token_or_a_quota() {
+    let (fixture, client) = small().await;
+    for prefix in ["", "photos/", "photos/raw/", "photos/raw/old/"] {
+        let access = Access { role: ClientRole::Submitter, prefix: prefix.into() };
+        client.create_token(format!("for {prefix}"), access, None).await.unwrap();
+    }
+    let quota = Request::new(Method::PUT, "/v1/quota/mail.").json(&json!({ "quota_bytes": 1 << 20 }));
+    fixture.once(quota).await.unwrap();
+    client.kv().put("mail.large".to_owned(), vec![0; 1_000_000]).await.unwrap();
+    for kind in ["mail.send", "other", "photos/a", "photos/b", "photos/raw/c"] {
+        fixture.post("/v1/tasks", json!({ "kind": kind, "queue": true })).await.unwrap();
+    }
+    let expected = [
+        "margin  null",
+        "no-worker mail.send mail.",
+        "no-worker other ",
+        "no-worker photos/a photos/",
+        "no-worker photos/b photos/",
+        "no-worker photos/raw/c photos/raw/",
+        "voter-down n3 null",
+        "quota mail. mail.",
+    ];
+    assert_eq!(rows(&fixture.get("/v1/problems").await["problems"], &["code", "subject", "prefix"]), expected);
+    let metrics = fixture.metrics().await;
+    for sample in [
+        r#"{code="margin",severity="critical",owner="cluster",prefix=""} 1"#,
+        r#"{code="no-worker",severity="critical",owner="application",prefix=""} 1"#,
+        r#"{code="no-worker",severity="critical",owner="application",prefix="photos/"} 2"#,
+        r#"{code="quota",severity="warning",owner="application",prefix="mail."} 1"#,
+    ] {
+        assert!(metrics.contains(sample), "{sample}\n{metrics}");
+    }
 }
 
 #[tokio::test]
@@ -181,7 +219,7 @@ async fn alarms(fixture: &Fixture) -> Vec<String> {
     let metrics = fixture.metrics().await;
     let mut answer = without_dead_voters(fixture).await;
     for problem in answer["problems"].as_array().unwrap() {
-        let series = format!("tenure_problems{{code={},severity={}}} ", problem["code"], problem["severity"]);
+        let series = format!("tenure_problems{{code={},severity={},", problem["code"], problem["severity"]);
         assert!(metrics.contains(&series), "{series}\n{metrics}");
     }
     answer["problems"].as_array_mut().unwrap().remove(0);
