@@ -189,7 +189,14 @@ impl ElectionActor {
         let views = &self.views;
         // `feed_tree` runs right after the step, before any of its effects is carried out.
         let feed_tree = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
-        self.driver.step_and_look(input, feed_tree, |event| views.publish(event));
+        let mut has_won = false;
+        self.driver.step_and_look(input, feed_tree, |event| {
+            has_won |= matches!(event, Event::Role { role: Role::Leader, .. });
+            views.publish(event);
+        });
+        if has_won && !self.driver.machine.follows_transfer() {
+            metrics::counter!("tenure_elections_won_total").increment(1);
+        }
         for line in self.driver.machine.take_warnings() {
             tracing::warn!(target: "actors::election", "{line}");
         }
@@ -269,9 +276,6 @@ impl Views {
                 metrics::gauge!("tenure_epoch").set(epoch.0 as f64);
                 if self.mastership.borrow().epoch != epoch {
                     metrics::gauge!("tenure_epoch_since_seconds").set(clock::unix_ms() as f64 / 1000.0);
-                }
-                if role == Role::Leader {
-                    metrics::counter!("tenure_elections_won_total").increment(1);
                 }
                 metrics::gauge!("tenure_is_master").set(if role == Role::Leader { 1.0 } else { 0.0 });
                 self.mastership.send_modify(|view| *view = KnownMaster { role, epoch, leader, ..*view });

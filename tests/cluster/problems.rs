@@ -127,3 +127,28 @@ fn a_broken_link_between_the_followers_leaves_no_margin() {
     cluster.processes.heal().expect("the files can be removed");
     cluster.until("the margin is back", || cluster.metric(0, "tenure_margin") == Some(1));
 }
+
+#[test]
+fn only_the_loss_of_a_master_counts_as_an_election() {
+    let mut cluster = TestCluster::start();
+    let won = |cluster: &TestCluster, index| cluster.metric(index, "tenure_elections_won_total").unwrap_or_default();
+    let won_by_all = |cluster: &TestCluster| (0..3).map(|index| won(cluster, index)).sum::<u64>();
+    let (before, (mut master, first_epoch)) = (won_by_all(&cluster), cluster.master_after(0));
+    let (mut epoch, mut transfers) = (first_epoch, 0);
+    cluster.until("the master has moved five times", || {
+        if ask(&cluster, &["master", "transfer", cluster.processes.label((master + 1) % 3)]).status.success() {
+            transfers += 1;
+        }
+        (master, epoch) = cluster.master_after(0);
+        transfers == 5
+    });
+    // Each further epoch is an election that a busy machine has caused.
+    let further_epochs = (epoch - first_epoch).saturating_sub(transfers);
+    assert!(won_by_all(&cluster) - before <= further_epochs);
+    assert!(cluster.problems(&ProblemCode::MasterChanges).is_empty() || further_epochs > 0);
+
+    let before = [0, 1, 2].map(|index| won(&cluster, index));
+    cluster.processes.kill(master);
+    let (successor, _) = cluster.master_after(epoch);
+    cluster.until("the successor counts its election", || won(&cluster, successor) > before[successor]);
+}

@@ -244,6 +244,8 @@ pub struct Status {
     pub epoch: Epoch,
     /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
+    /// On a voter: true if the epoch began with a leadership transfer instead of a timeout.
+    pub follows_transfer: bool,
     /// True if that leader works as master, as far as this node can know. The leader itself checks that its no-op is
     /// applied and that a quorum answers. The other nodes check that they heard from it within the election timeout.
     /// For nodes without a place in the log, this time is two renewal periods longer. A node with the

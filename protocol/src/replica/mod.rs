@@ -260,6 +260,8 @@ pub struct Replica {
     leads_at: Nanos,
     /// The last published role of this node in the log.
     told_part: Part,
+    /// The newest epoch whose election a leadership transfer has started, as far as this node has taken part in it.
+    transfer_epoch: Option<Epoch>,
     /// The number of the store's batch with the last bootstrap promise or accepted genesis. Bootstrap messages wait
     /// until it is durable.
     promised_seq: u64,
@@ -386,6 +388,7 @@ impl Replica {
             catch_up: CatchUp::default(),
             leads_at: Nanos(0),
             told_part: Part::Outside,
+            transfer_epoch: None,
             promised_seq: 0,
             is_broken: false,
             now,
@@ -437,6 +440,7 @@ impl Replica {
                     self.monitor.hear(from, &message, effects);
                 }
                 let leader_commit = voters::catch_up::commit_told(&message);
+                self.note_transfer(&message);
                 self.step_consensus(now, consensus::Input::Message { from, message }, effects);
                 // The commit index that a leader has sent is the goal of `catch_up`.
                 self.note_goal(from, leader_commit);
@@ -604,6 +608,7 @@ impl Replica {
             role: self.consensus.role(),
             epoch: self.leader_epoch(),
             leader: self.leader(),
+            follows_transfer: self.follows_transfer(),
             master_fresh: self.is_master_fresh(now) && (self.is_outside() || !self.is_below_floor()),
             lease_ms: self
                 .consensus
@@ -629,6 +634,19 @@ impl Replica {
             gone_back: self.consensus.gone_back(),
             wrong_clocks: self.wrong_clocks(),
             version: self.state.version(),
+        }
+    }
+
+    /// Returns true if the present epoch began with a leadership transfer instead of a timeout. Only the voters know.
+    #[must_use]
+    pub fn follows_transfer(&self) -> bool {
+        self.transfer_epoch == Some(self.consensus.epoch())
+    }
+
+    /// Notes the epoch of a request for votes that this node sends or receives, if a transfer has caused it.
+    fn note_transfer(&mut self, message: &consensus::Message) {
+        if let consensus::Message::Vote { epoch, transfer: true, .. } = message {
+            self.transfer_epoch = self.transfer_epoch.max(Some(*epoch));
         }
     }
 
@@ -760,6 +778,7 @@ impl Replica {
             match effect {
                 consensus::Effect::Persist(batch) => effects.persist.push(batch),
                 consensus::Effect::Send { to, message, after } => {
+                    self.note_transfer(&message);
                     effects.send.push(OutgoingMessage { to, body: message.into(), after });
                 }
                 consensus::Effect::Apply { from, to } => self.apply(from..=to, effects),

@@ -76,7 +76,7 @@ words! {
     ProblemCode {
         /// The cluster has no working master.
         NoMaster = "no-master",
-        /// The responding node has seen more than three changes of the master within 15 minutes.
+        /// The responding voter has seen more than three elections within 15 minutes, without leadership transfers.
         MasterChanges = "master-changes",
         /// The cluster survives fewer failures than its target number of voters allows, because voters are missing or
         /// down, or because links between them are broken.

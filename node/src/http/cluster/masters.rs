@@ -12,6 +12,7 @@ use api::types::{Masters, PastMaster, Schema, millis};
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
 use protocol::access::NodeRequest;
+use protocol::effects::Part;
 use protocol::{Epoch, NodeId};
 
 use crate::cluster::node_access::name_of;
@@ -34,6 +35,8 @@ pub(crate) struct MasterHistory {
 struct MasterTerm {
     master: NodeId,
     epoch: Epoch,
+    /// True if this node knows that the epoch began with a timeout. Only voters can tell that from a transfer.
+    follows_timeout: bool,
     begin: Instant,
     /// The last time at which the master worked.
     seen: Instant,
@@ -62,9 +65,10 @@ pub(crate) async fn watch(state: HttpState) {
         if let Some(status) = &status {
             state.revision_times.lock().note(Instant::now(), status.revision);
         }
+        let follows_timeout = status.as_ref().is_some_and(|it| it.part == Part::Voter && !it.follows_transfer);
         let master =
             status.filter(|status| status.master_fresh).and_then(|status| Some((status.leader?, status.epoch)));
-        state.masters.note(Instant::now(), master);
+        state.masters.note(Instant::now(), master, follows_timeout);
         tokio::select! {
             () = state.stopping.cancelled() => return,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -84,15 +88,16 @@ impl MasterHistory {
         self.terms.lock().back().filter(|last| !last.has_ended).map_or(Duration::ZERO, |last| last.begin.elapsed())
     }
 
-    /// Returns the number of masters that have followed an earlier one within this time.
+    /// Returns the number of masters that have replaced an earlier one after a timeout, within this time.
     pub(crate) fn changes(&self, now: Instant, within: Duration) -> usize {
         let terms = self.terms.lock();
         let pairs = terms.iter().zip(terms.iter().skip(1));
-        pairs.filter(|(old, new)| old.epoch != new.epoch && now.duration_since(new.begin) <= within).count()
+        let changes = pairs.filter(|(old, new)| old.epoch != new.epoch && new.follows_timeout);
+        changes.filter(|(_, new)| now.duration_since(new.begin) <= within).count()
     }
 
     /// Records the master that works now, if there is one.
-    pub(crate) fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
+    pub(crate) fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>, follows_timeout: bool) {
         let mut terms = self.terms.lock();
         if let Some(last) = terms.back_mut().filter(|last| !last.has_ended) {
             if master == Some((last.master, last.epoch)) {
@@ -105,7 +110,7 @@ impl MasterHistory {
             if terms.len() >= TERMS_MAX {
                 terms.pop_front();
             }
-            terms.push_back(MasterTerm { master, epoch, begin: now, seen: now, has_ended: false });
+            terms.push_back(MasterTerm { master, epoch, follows_timeout, begin: now, seen: now, has_ended: false });
         }
     }
 }
@@ -126,23 +131,27 @@ mod tests {
         let at = |seconds| record.begin + Duration::from_secs(seconds);
         let (first, second) = ((NodeId(1), Epoch(1)), (NodeId(2), Epoch(2)));
         for (seconds, master) in [(0, Some(first)), (5, Some(first)), (6, None), (7, None), (8, Some(second))] {
-            record.note(at(seconds), master);
+            record.note(at(seconds), master, true);
         }
         let times = |term: &MasterTerm| (term.begin, term.seen, term.has_ended);
         let terms: Vec<_> = record.terms.lock().iter().map(times).collect();
         assert_eq!(terms, [(at(0), at(5), true), (at(8), at(8), false)]);
 
         // The same master after a gap is no change.
-        record.note(at(9), None);
-        record.note(at(10), Some(second));
+        record.note(at(9), None, true);
+        record.note(at(10), Some(second), true);
         assert_eq!([1, 60].map(|seconds| record.changes(at(10), Duration::from_secs(seconds))), [0, 1]);
+
+        // Nor is a transfer.
+        record.note(at(11), Some((NodeId(1), Epoch(3))), false);
+        assert_eq!(record.changes(at(11), Duration::from_secs(60)), 1);
     }
 
     #[test]
     fn old_terms_are_forgotten() {
         let record = MasterHistory::default();
         for epoch in 0..=TERMS_MAX as u64 {
-            record.note(record.begin, Some((NodeId(1), Epoch(epoch))));
+            record.note(record.begin, Some((NodeId(1), Epoch(epoch))), true);
         }
         let terms = record.terms.lock();
         assert_eq!((terms.len(), terms[0].epoch), (TERMS_MAX, Epoch(1)));

@@ -69,7 +69,7 @@ const CLUSTER: &[Metric] = &[
     gauge("tenure_is_master", "1 if this node is the master, otherwise 0."),
     gauge("tenure_epoch", "The epoch (Raft term) of this node. It grows with every election."),
     gauge("tenure_epoch_since_seconds", "Unix time at which this node entered its epoch."),
-    counter("tenure_elections_won_total", "Elections that this node has won."),
+    counter("tenure_elections_won_total", "Elections that this node has won, without leadership transfers."),
     gauge("tenure_voters", "Number of voters."),
     gauge(
         "tenure_margin",

@@ -52,13 +52,11 @@ pub(super) fn clocks(node: &dyn NodeAccess, status: &Status, report: &ProblemRep
     }
 }
 
-/// Reports frequent changes of the master. Three are tolerated, because a rolling restart of three nodes may cause that
-/// many.
+/// Reports a master that is often lost. Leadership transfers, as in a rolling restart, do not count.
 pub(super) fn master_changes(masters: &masters::MasterHistory, report: &ProblemReport) {
     if let changes @ 4.. = masters.changes(Instant::now(), MASTER_CHANGE_WINDOW) {
-        let message = format!("the master has changed {changes} times within 15 minutes");
-        let hint =
-            "`tenure events` says why; `tenure doctor` checks disks and links; busy machines need the profile `wan`";
+        let message = format!("the voters have lost their master {changes} times within 15 minutes");
+        let hint = "`tenure events` says why; look for slow disks and links, overloaded machines, and nodes that crash";
         report.add(warning(ProblemCode::MasterChanges, "", message, hint));
     }
 }
@@ -164,7 +162,7 @@ mod tests {
     fn the_fourth_change_of_the_master_is_a_warning() {
         let masters = masters::MasterHistory::default();
         for changes in 0..=4 {
-            masters.note(Instant::now(), Some((NodeId(1), Epoch(changes))));
+            masters.note(Instant::now(), Some((NodeId(1), Epoch(changes))), true);
             let report = ProblemReport::new(Duration::ZERO);
             master_changes(&masters, &report);
             let found = report.finish().problems.pop().map(|problem| (problem.code, problem.severity));
@@ -175,7 +173,7 @@ mod tests {
     #[test]
     fn changes_of_the_master_count_for_fifteen_minutes() {
         let (masters, begin) = (masters::MasterHistory::default(), Instant::now());
-        (0..=4).for_each(|epoch| masters.note(begin, Some((NodeId(1), Epoch(epoch)))));
+        (0..=4).for_each(|epoch| masters.note(begin, Some((NodeId(1), Epoch(epoch))), true));
         assert_eq!(
             [14, 16].map(|minutes| masters.changes(begin + Duration::from_mins(minutes), MASTER_CHANGE_WINDOW)),
             [4, 0]
