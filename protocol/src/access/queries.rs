@@ -14,7 +14,7 @@ use crate::state::{ActorQuery, HeldQuery, Query, ScheduleRange, TaskPart};
 
 impl Judge<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
-        use ClientRole::{Admin, Observer};
+        use ClientRole::{Admin, Backup, Observer};
         match query {
             Query::Task(task)
             | Query::Await(task)
@@ -130,9 +130,12 @@ impl Judge<'_> {
             | Query::OutsideAttempts(_)
             // A lookup by the hash of a token needs no admin, because the hash proves that its sender knows the token.
             | Query::Tokens { with: Some(_) } => self.need(Observer, AccessScope::Common),
-            Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::ArchiveFile { .. } | Query::Tokens { with: None } => {
-                self.need(Admin, AccessScope::Everything)
-            }
+            Query::Tokens { with: None } => self.need(Admin, AccessScope::Everything),
+            // A backup also has the keys that access lists hide from the roles between these two.
+            Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::ArchiveFile { .. } => match self.access.role {
+                Backup | Admin => self.need(Backup, AccessScope::Everything),
+                found => Err(Forbidden::Role { needed: Backup, found }),
+            },
         }
     }
 }

@@ -1,8 +1,11 @@
 //! The roles of clients.
 
+use std::cmp::Ordering;
+
 use serde::{Deserialize, Serialize};
 
-/// The role of a client. Each role may also do everything that the roles before it may do.
+/// The role of a client. Roles are ordered as in [`ClientRole::ALL`], and each may also do what the lower roles may do.
+/// The exception is a backup, which needs the role `Backup` or `Admin`.
 ///
 /// ```
 /// use state::access::ClientRole;
@@ -10,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// assert!(ClientRole::Operator > ClientRole::Submitter);
 /// assert_eq!("admin".parse(), Ok(ClientRole::Admin));
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ClientRole {
     /// Reads tasks, keys, coordination primitives and counters, and sees the state of the cluster.
     Observer,
@@ -20,17 +23,34 @@ pub enum ClientRole {
     Operator,
     /// Creates and revokes tokens, and makes backups, which contain all data.
     Admin,
+    /// Makes backups, and otherwise does only what an observer may do.
+    Backup,
+}
+
+// The order of the variants is the stored encoding, so the order of the roles cannot be derived from it.
+impl Ord for ClientRole {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let rank = |role: &Self| Self::ALL.iter().position(|listed| listed == role);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for ClientRole {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl ClientRole {
     /// All roles, the lowest first.
-    pub const ALL: [Self; 4] = [Self::Observer, Self::Submitter, Self::Operator, Self::Admin];
+    pub const ALL: [Self; 5] = [Self::Observer, Self::Backup, Self::Submitter, Self::Operator, Self::Admin];
 
     /// Returns the role as one word.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Observer => "observer",
+            Self::Backup => "backup",
             Self::Submitter => "submitter",
             Self::Operator => "operator",
             Self::Admin => "admin",

@@ -6,7 +6,7 @@
 //! `visible` is the entry point. `covers` tests if a name begins with the prefix, and each `hide_in_…` function filters
 //! the names within one type of object. A *member* is a task of a job, or a child of a step.
 //!
-//! `clear_inputs` is a second, independent filter, for the role `observer`.
+//! `clear_inputs` is a second, independent filter, for the roles below `submitter`.
 //!
 //! # Invariants
 //!
@@ -14,8 +14,8 @@
 //!   are considered.
 //! * An object whose name is outside the client's prefix is left out. If one of the client's own objects refers to such
 //!   a name, the name is replaced with [`HIDDEN`].
-//! * A client with the role `observer` sees no inputs in tasks, schedules, jobs and the task history, with or without a
-//!   prefix.
+//! * A client with a role below `submitter` sees no inputs in tasks, schedules, jobs and the task history, with or
+//!   without a prefix.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl Access {
     /// Returns the answer to an allowed request, without the names that the client may not use.
     #[must_use]
     pub fn visible(&self, mut answer: Answer) -> Answer {
-        if self.role == ClientRole::Observer {
+        if self.role < ClientRole::Submitter {
             clear_inputs(&mut answer);
         }
         if self.prefix.is_empty() {

@@ -15,10 +15,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::ClientRole;
 use crate::numbered::Numbered as _;
 use crate::{
     ActorAction, ActorOperation, Command, IdempotentWrite, KeyOperation, Operation, Query, ScheduleOperation,
-    ShardAction, ShardOperation, ShardQuery, Transaction,
+    ShardAction, ShardOperation, ShardQuery, TokenOperation, Transaction,
 };
 
 /// The version of a cluster, counted from 1.
@@ -81,6 +82,7 @@ impl Operation {
                 defaults.values().map(|choices| choices.fields_since()).fold(Version::FLOOR, Ord::max)
             }
             Self::OpenSessionFor(..) | Self::Tree(crate::TreeOperation::ConnectFor(..)) => Version::V12,
+            Self::Token(TokenOperation::Create(token)) if token.access.role == ClientRole::Backup => Version::V12,
             Self::Replay(replay) => replay.fields_since(),
             Self::Idempotent(request) => match &request.write {
                 IdempotentWrite::Transact(transaction) => request.fields_since().max(transaction.since()),

@@ -41,6 +41,15 @@ fn a_token_is_found_by_its_hash_until_it_is_revoked() {
 }
 
 #[test]
+fn the_role_for_backups_is_below_a_submitter_and_needs_version_12() {
+    assert!(ClientRole::Observer < ClientRole::Backup && ClientRole::Backup < ClientRole::Submitter);
+    let access = Access { role: ClientRole::Backup, prefix: String::new() };
+    let token = NewToken { name: "nightly".into(), hash: hash(1), access, ttl: None };
+    assert_eq!(Operation::Token(TokenOperation::Create(token)).since(), state::version::Version::V12);
+    assert_eq!(create("other", 2, None).since(), state::version::Version::FLOOR);
+}
+
+#[test]
 fn an_expired_token_is_invalid_and_gives_its_name_back() {
     let mut world = World::new();
     world.client(create("a", 1, Some(Duration::from_secs(60))));

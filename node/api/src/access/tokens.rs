@@ -38,7 +38,7 @@ rows!(Tokens<Token>);
 pub struct NewToken {
     /// The name under which the token is listed and revoked.
     pub name: String,
-    /// The role of the clients that use this token: `observer`, `submitter`, `operator` or `admin`.
+    /// The role of the clients that use this token: `observer`, `backup`, `submitter`, `operator` or `admin`.
     pub role: String,
     /// The prefix to which these clients are restricted. All names that they use, such as keys and task types, must
     /// begin with it.

@@ -28,7 +28,8 @@ pub enum Verb {
         /// Name under which the token is listed and revoked
         name: String,
         /// Role that the token grants: `observer` can read, `submitter` can also submit tasks and change keys,
-        /// `operator` can also run commands and change the voters, and `admin` can also create tokens and backups
+        /// `operator` can also run commands and change the voters, and `admin` can also create tokens and backups;
+        /// `backup` can only read and save backups
         #[arg(long, value_name = "ROLE")]
         role: ClientRole,
         /// Restrict the token to keys, task types and other names that begin with this prefix [default: all names]

@@ -93,9 +93,15 @@ async fn a_refusal_names_the_role_that_is_needed() {
     operator.send(submit("exec")).await.unwrap();
     let new = Request::post("/v1/tokens").json(&json!({ "name": "new", "role": "observer" }));
     let found = Request::post("/v1/found").json(&json!({ "without": [] }));
-    for request in [new.clone(), Request::get("/v1/backup"), found] {
+    for request in [new.clone(), found] {
         assert!(refused(&operator, request).await.contains("the role admin"));
     }
+    assert!(refused(&operator, Request::get("/v1/backup")).await.contains("needs the role backup"));
+
+    let nightly = fixture.holder("nightly", ClientRole::Backup, "").await;
+    nightly.send(Request::get("/v1/backup")).await.unwrap();
+    assert!(refused(&nightly, new.clone()).await.contains("the role admin"));
+    assert!(refused(&nightly, put("a")).await.contains("the role submitter"));
 
     let admin = fixture.holder("admin", ClientRole::Admin, "").await;
     let created: types::CreatedToken = admin.send(new).await.unwrap().json().unwrap();

@@ -28,7 +28,7 @@ enum Prefixed {
     LookedUp,
 }
 
-use ClientRole::{Admin, Observer, Operator, Submitter};
+use ClientRole::{Admin, Backup, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
@@ -178,9 +178,9 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 150] = [
     ("RequestBody::Read::AwaitEnd", Observer, Allowed),
     ("RequestBody::Read::Rights", Observer, Refused),
     ("RequestBody::Read::Counter", Observer, Refused),
-    ("RequestBody::Read::Freeze", Admin, Refused),
-    ("RequestBody::Read::FrozenChunk", Admin, Refused),
-    ("RequestBody::Read::ArchiveFile", Admin, Refused),
+    ("RequestBody::Read::Freeze", Backup, Refused),
+    ("RequestBody::Read::FrozenChunk", Backup, Refused),
+    ("RequestBody::Read::ArchiveFile", Backup, Refused),
     ("RequestBody::Read::Workers", Observer, Allowed),
     // Only the token with this hash. All tokens need an admin.
     ("RequestBody::Read::Tokens", Observer, Allowed),
@@ -211,9 +211,10 @@ fn every_request_needs_the_role_in_the_table() {
         let Some((row, needed, prefixed)) = row else { panic!("{name} has no role in the table") };
         used.insert(*row);
         for role in ClientRole::ALL {
+            let is_enough = if *needed == Backup { matches!(role, Backup | Admin) } else { role >= *needed };
             let judged = judge(&access(role, ""), (&request).into());
             let expected =
-                if role >= *needed { Ok(Vec::new()) } else { Err(Forbidden::Role { needed: *needed, found: role }) };
+                if is_enough { Ok(Vec::new()) } else { Err(Forbidden::Role { needed: *needed, found: role }) };
             assert_eq!(judged, expected, "{name} as {role}");
             let judged = judge(&access(role, "photos/"), (&request).into());
             let effect = match &judged {
@@ -221,7 +222,7 @@ fn every_request_needs_the_role_in_the_table() {
                 Ok(_) => LookedUp,
                 Err(_) => Refused,
             };
-            assert_eq!(effect, if role >= *needed { *prefixed } else { Refused }, "{name} as {role}: {judged:?}");
+            assert_eq!(effect, if is_enough { *prefixed } else { Refused }, "{name} as {role}: {judged:?}");
         }
     }
     let unused: Vec<&str> = REQUESTS.iter().map(|row| row.0).filter(|row| !used.contains(row)).collect();
@@ -412,5 +413,5 @@ fn roles_come_back_from_their_names() {
     for role in ClientRole::ALL {
         assert_eq!(role.to_string().parse(), Ok(role));
     }
-    assert!("root".parse::<ClientRole>().unwrap_err().contains("observer, submitter, operator, admin"));
+    assert!("root".parse::<ClientRole>().unwrap_err().contains("observer, backup, submitter, operator, admin"));
 }
