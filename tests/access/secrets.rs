@@ -104,6 +104,9 @@ fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
     let expiring = ["n1", "n2", "n3"].map(|node| format!("warning: the certificate of {node} expires within 3 days"));
     cluster
         .until("one node reports the certificates of all", || cluster.problems(&ProblemCode::Certificate) == expiring);
+    let [start, expiry] = ["process_start_time_seconds", "tenure_certificate_expiry_seconds"]
+        .map(|series| cluster.metric(0, series).expect("the node has the metric"));
+    assert_eq!((expiry - start + 43_200) / 86_400, 3, "the certificate was issued for three days");
 }
 
 #[test]

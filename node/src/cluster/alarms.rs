@@ -129,12 +129,22 @@ fn parse_lost(text: &str) -> Option<LostOutputs> {
 pub(crate) async fn watch(directory: Option<PathBuf>, keyring: Option<Arc<Keyring>>, alarms: watch::Sender<Alarms>) {
     // A worker that has joined with a token renews its short-lived certificate automatically.
     let keyring = keyring.filter(|keyring| keyring.worker().is_none());
-    let check = move || {
-        let (disk_use, disk_percent) = directory.as_deref().and_then(measure_disk).unzip();
-        (disk_use, disk_percent.flatten(), keyring.as_deref().and_then(certificate_days))
-    };
-    // A stalled disk must not stall the other services of the node.
-    while let Ok(found) = tokio::task::spawn_blocking(check.clone()).await {
+    let mut expiry = None;
+    loop {
+        let (directory, keyring) = (directory.clone(), keyring.clone());
+        let check = move || {
+            let expiry =
+                keyring.and_then(|keyring| find_expiry(unix_time(), expiry, |at| keyring.refusal(at).is_some()));
+            (directory.as_deref().and_then(measure_disk), expiry)
+        };
+        // A stalled disk must not stall the other services of the node.
+        let Ok((disk, found_expiry)) = tokio::task::spawn_blocking(check).await else { return };
+        expiry = found_expiry;
+        if let Some(expiry) = expiry {
+            metrics::gauge!("tenure_certificate_expiry_seconds").set(expiry as f64);
+        }
+        let (disk_use, disk_percent) = disk.unzip();
+        let found = (disk_use, disk_percent.flatten(), expiry.and_then(|expiry| days_until(unix_time(), expiry)));
         alarms.send_if_modified(|known| {
             let before = (known.disk_use, known.disk_percent, known.certificate_days);
             (known.disk_use, known.disk_percent, known.certificate_days) = found;
@@ -184,16 +194,19 @@ pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, 
     }
 }
 
-/// Returns the use of the disk of a directory, and the value for [`Alarms::disk_percent`].
+/// Returns the use of the disk of a directory, and the value for [`Alarms::disk_percent`]. Also sets its metrics.
 fn measure_disk(directory: &Path) -> Option<(DiskUse, Option<u8>)> {
     let disk = platform::conditions::measure_disk(directory).ok()?;
     // The fields are from `statvfs`: all, free and available blocks of `f_frsize` bytes, and all and available inodes.
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
-    let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
+    let [total_bytes, free_bytes] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    metrics::gauge!("tenure_disk_bytes").set(total_bytes as f64);
+    metrics::gauge!("tenure_disk_free_bytes").set(free_bytes as f64);
+    let is_tight = is_nearly_full(percent, free_bytes);
     // The disk is also short if it lacks the reserve for the log's next snapshot, or the space for further outputs.
     let is_short = DiskShortage::of(directory, 0).exists() || spare::is_short(directory);
     let alarm = (is_tight || is_short).then(|| percent.max(used_percent(disk.f_favail, disk.f_files)));
-    Some((DiskUse { percent, total_mib: disk.f_blocks.saturating_mul(disk.f_frsize) >> 20 }, alarm))
+    Some((DiskUse { percent, total_mib: total_bytes >> 20 }, alarm))
 }
 
 /// Counts as `df` does: the free blocks that are reserved for root are neither used nor available.
@@ -209,16 +222,29 @@ fn is_nearly_full(percent: u8, free_bytes: u64) -> bool {
     percent >= FULL_PERCENT && free_bytes < AMPLE_BYTES
 }
 
-fn certificate_days(keyring: &Keyring) -> Option<u8> {
-    days_until_refusal(unix_time(), |at| keyring.refusal(at).is_some())
+/// Returns the time from which a certificate is refused, zero if it is refused `now`, or `None` if it never is. Times
+/// are Unix seconds.
+///
+/// The dates of the whole chain and of the CA count, so the time is searched by bisection. Each step verifies
+/// signatures, so there is no search while the `earlier` result is still right.
+fn find_expiry(now: u64, earlier: Option<u64>, is_refused_at: impl Fn(u64) -> bool) -> Option<u64> {
+    if is_refused_at(now) {
+        return Some(0);
+    }
+    if earlier.is_some_and(|expiry| expiry > now && is_refused_at(expiry) && !is_refused_at(expiry - 1)) {
+        return earlier;
+    }
+    let (mut accepted, mut refused) = (now, is_refused_at(LAST_DATE).then_some(LAST_DATE)?);
+    while accepted + 1 < refused {
+        let middle = accepted.midpoint(refused);
+        if is_refused_at(middle) { refused = middle } else { accepted = middle }
+    }
+    Some(refused)
 }
 
-/// Returns the number of days within which a certificate is refused, if there are few. Times are Unix seconds.
-fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u8> {
-    let is_refused = |days: &u8| is_refused_at(now + u64::from(*days) * 86_400);
-    // Each check verifies signatures, so the days are searched one by one only if the certificate is refused today or
-    // at the end of the notice period.
-    [0, NOTICE_DAYS].into_iter().find(is_refused).and_then(|latest| (0..=latest).find(is_refused))
+/// Returns the number of days within which a certificate expires, if there are few.
+fn days_until(now: u64, expiry: u64) -> Option<u8> {
+    u8::try_from(expiry.saturating_sub(now).div_ceil(86_400)).ok().filter(|days| *days <= NOTICE_DAYS)
 }
 
 // The names of the gossip tags.
@@ -249,6 +275,9 @@ const AMPLE_BYTES: u64 = 5 << 30;
 /// The number of days before its expiry from which a certificate is reported.
 const NOTICE_DAYS: u8 = 14;
 
+/// The last time that a certificate can name, the end of the year 9999, in seconds since 1970.
+const LAST_DATE: u64 = 253_402_300_799;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -257,9 +286,24 @@ mod tests {
     fn a_certificate_is_reported_in_its_last_fourteen_days_and_while_it_is_invalid() {
         let day = 86_400;
         let valid = day..100 * day;
-        let days_at = |now: u64| days_until_refusal(now, |at| !valid.contains(&at));
+        let days_at = |now: u64| days_until(now, find_expiry(now, None, |at| !valid.contains(&at)).unwrap());
         assert_eq!([86 * day - 1, 86 * day, 100 * day - 1].map(days_at), [None, Some(14), Some(1)]);
         assert_eq!([0, 100 * day].map(days_at), [Some(0); 2]);
+    }
+
+    #[test]
+    fn the_expiry_is_exact_and_is_searched_again_only_after_a_renewal() {
+        let checks = std::cell::Cell::new(0);
+        let find = |earlier, end: u64| {
+            let is_refused_at = |at| {
+                checks.update(|count| count + 1);
+                at >= end
+            };
+            find_expiry(10, earlier, is_refused_at)
+        };
+        assert_eq!((find(Some(777), 777), checks.get()), (Some(777), 3));
+        assert_eq!([None, Some(0), Some(776), Some(778)].map(|earlier| find(earlier, 777)), [Some(777); 4]);
+        assert_eq!([10, 11, u64::MAX].map(|end| find(Some(777), end)), [Some(0), Some(11), None]);
     }
 
     #[test]

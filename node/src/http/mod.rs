@@ -42,6 +42,7 @@ mod tasks;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
@@ -59,6 +60,7 @@ use self::cluster::masters;
 use self::coordination::right_watch;
 use self::keys::revision_times;
 use self::monitoring::history;
+use self::monitoring::request_metrics::RequestMetrics;
 use self::server::app::App;
 use self::server::budget::Budget;
 use self::server::entrance::Entrance;
@@ -98,6 +100,12 @@ pub(crate) struct SharedHttpState {
     history: history::MetricsHistory,
     /// The times at which this node reached revisions. They show how long a claim for a lock has waited.
     revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
+    requests: Arc<RequestMetrics>,
+    /// The start of this node, in seconds since 1970.
+    started_s: u64,
+    /// The start of the newest backup that this process has sent completely, in seconds since 1970. Zero if there is
+    /// none.
+    last_backup_s: AtomicU64,
 }
 
 impl HttpState {
@@ -114,6 +122,9 @@ impl HttpState {
             masters: Arc::default(),
             history: history::MetricsHistory::default(),
             revision_times: Arc::default(),
+            requests: Arc::default(),
+            started_s: security::unix_time(),
+            last_backup_s: AtomicU64::new(0),
         };
         Self { shared: Arc::new(shared), is_private }
     }
@@ -204,7 +215,7 @@ impl Drop for HttpServer {
 
 /// Returns the function that handles the requests of a listener.
 fn router(state: HttpState, admission: ClientAdmission) -> App {
-    let mut routes = Routes::default();
+    let mut routes = Routes::new(state.requests.clone());
     for add in [
         tasks::routes,
         keys::routes,

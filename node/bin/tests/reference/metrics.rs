@@ -18,7 +18,8 @@ fn the_page_matches_the_code() {
 /// Some metrics appear only after a fault, so this test reads the sources instead of a running node.
 #[test]
 fn the_catalog_has_exactly_the_metrics_of_the_code() {
-    let (used, listed) = (names_in_code("tenure_"), Metric::all().map(|metric| metric.name.to_owned()).collect());
+    let used = &names_in_code("tenure_") | &names_in_code("process_start_");
+    let listed = Metric::all().map(|metric| metric.name.to_owned()).collect();
     let wrong: Vec<&String> = used.symmetric_difference(&listed).collect();
     assert!(wrong.is_empty(), "these are only in the code, or only in the catalog: {wrong:?}");
 }

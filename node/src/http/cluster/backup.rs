@@ -17,6 +17,7 @@
 //! * This node holds a few chunks at a time, and at most one file of the archive.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::store::backup::{Description, Encoder};
@@ -33,7 +34,6 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use security::audit;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::status::not_running;
 use crate::http::HttpState;
@@ -62,17 +62,18 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
     };
     audit::record(&audit::AuditEvent::BackupStarted { by: admission::client_name() });
 
+    let begin_s = description.unix_ms / 1000;
     let (encoder, first) = Encoder::begin(version, description);
-    let stopping = state.stopping.clone();
     let (next_chunk, files, pause, last_sent) = (Some(0), BackupCursor::new(bundles), Duration::ZERO, Instant::now());
-    let check = (!query.allow_incomplete).then(BackupCheck::default);
     let sending = BackupStream {
         client,
-        stopping,
+        state,
+        begin_s,
         frozen: id,
         next_chunk,
         files,
-        check,
+        check: Some(BackupCheck::default()),
+        allows_incomplete: query.allow_incomplete,
         pause,
         last_sent,
         encoder,
@@ -103,8 +104,9 @@ async fn count_bundles(client: &Client) -> Result<u64, Error> {
 /// A backup that is being sent.
 struct BackupStream {
     client: Client,
-    /// Cancelled when this node stops.
-    stopping: CancellationToken,
+    state: HttpState,
+    /// The time of the backup, in seconds since 1970.
+    begin_s: u64,
     /// The frozen state.
     frozen: FrozenId,
     /// The number of the next chunk of the frozen state. `None` after the last one.
@@ -112,8 +114,9 @@ struct BackupStream {
     /// The position in the files of the archive, which follow the frozen state. Its `query` asks for the next part, and
     /// is `None` after the last one.
     files: BackupCursor,
-    /// Counts the results that these files lack. `None` if the client accepts an incomplete backup.
+    /// Counts the results that these files lack. `None` once the backup is known to be incomplete.
     check: Option<BackupCheck>,
+    allows_incomplete: bool,
     /// The time to wait before the next chunk is requested.
     pause: Duration,
     last_sent: Instant,
@@ -126,7 +129,8 @@ impl BackupStream {
     /// Performs one step of the response's stream. Returns the next bytes, together with `self` for the following step,
     /// or with `None` if these bytes are the end marker.
     async fn next_bytes(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
-        let (stopping, has_client_stalled) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
+        let (stopping, has_client_stalled) =
+            (self.state.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
         let piece = tokio::select! {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
             piece = self.piece() => piece,
@@ -137,7 +141,12 @@ impl BackupStream {
         self.last_sent = Instant::now();
         match piece {
             Ok(Some(piece)) => Ok(Some((piece, Some(self)))),
-            Ok(None) => Ok(Some((self.encoder.end(), None))),
+            Ok(None) => {
+                if self.check.is_some() {
+                    self.state.last_backup_s.fetch_max(self.begin_s, Ordering::Relaxed);
+                }
+                Ok(Some((self.encoder.end(), None)))
+            }
             Err(why) => {
                 tracing::warn!("a backup was broken off: {why}");
                 Err(io::Error::other(why))
@@ -179,9 +188,10 @@ impl BackupStream {
         let Some(part) = self.files.advance(answer) else { return Ok(None) };
         if let Some(check) = &mut self.check {
             check.add(&part)?;
-            if check.lost() > 0 {
-                return Err(INCOMPLETE.into());
-            }
+            self.check.take_if(|check| check.lost() > 0);
+        }
+        if self.check.is_none() && !self.allows_incomplete {
+            return Err(INCOMPLETE.into());
         }
         Ok(Some(self.encoder.archive(part)))
     }

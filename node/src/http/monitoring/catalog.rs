@@ -46,8 +46,9 @@ const fn summary(name: &'static str, help: &'static str) -> Metric {
 }
 
 /// All metrics, under the titles of their subjects.
-pub const SUBJECTS: [(&str, &[Metric]); 8] = [
+pub const SUBJECTS: [(&str, &[Metric]); 9] = [
     ("Cluster", CLUSTER),
+    ("Requests and access", REQUESTS),
     ("Tasks", TASKS),
     ("Quota", QUOTA),
     ("Archive", ARCHIVE),
@@ -65,6 +66,7 @@ const CLUSTER: &[Metric] = &[
     )
     .by(&["code", "severity", "owner", "prefix"]),
     gauge("tenure_unchecked", "Checks for problems that the node could not complete."),
+    gauge("process_start_time_seconds", "Unix time at which this node started."),
     gauge("tenure_has_master", "1 if this node knows a working master, otherwise 0."),
     gauge("tenure_is_master", "1 if this node is the master, otherwise 0."),
     gauge("tenure_epoch", "The epoch (Raft term) of this node. It grows with every election."),
@@ -86,6 +88,31 @@ const CLUSTER: &[Metric] = &[
     counter(
         "tenure_audit_lines_dropped_total",
         "Lines that are missing from the audit log because its file was too slow, or failed.",
+    ),
+];
+
+const REQUESTS: &[Metric] = &[
+    counter(
+        "tenure_http_requests_total",
+        "HTTP requests that this node has answered. The status 401 means that the token was missing, unknown, revoked \
+         or expired, and 403 that the request was forbidden.",
+    )
+    .by(&["status"]),
+    histogram(
+        "tenure_http_request_seconds",
+        "Time that a route takes from the end of an admitted request to the start of its response. It includes the \
+         waits that clients ask for.",
+    )
+    .by(&["method", "route"]),
+    gauge(
+        "tenure_token_expiry_seconds",
+        "Unix time at which a valid token expires. Only nodes that hold the log report this.",
+    )
+    .by(&["token", "prefix"]),
+    gauge(
+        "tenure_certificate_expiry_seconds",
+        "Unix time at which the certificate of this node or its CA expires, or 0 if the certificate is not valid. \
+         Absent if the node issues its own certificates.",
     ),
 ];
 
@@ -231,6 +258,12 @@ const STORAGE: &[Metric] = &[
     gauge("tenure_snapshot_index", "Index of the last entry in this node's snapshot."),
     gauge("tenure_log_base", "Index of the last entry that was removed from the log."),
     gauge("tenure_revision", "The newest revision that this node has applied. It grows with every change."),
+    gauge("tenure_disk_bytes", "Size of the file system of the data directory."),
+    gauge("tenure_disk_free_bytes", "Space on the file system of the data directory that is available to the node."),
+    gauge(
+        "tenure_last_backup_seconds",
+        "Unix time of the last complete backup that this node has sent since it started, or 0 if there is none.",
+    ),
     counter("tenure_store_commits_total", "Commits to the disk."),
     histogram("tenure_store_commit_seconds", "Duration of a commit to the disk, including its fsync."),
     histogram("tenure_store_sync_seconds", "Duration of an fsync of the journal."),

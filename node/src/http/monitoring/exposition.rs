@@ -71,17 +71,35 @@ impl MetricsPage {
 
     /// Adds a histogram of seconds.
     pub(crate) fn histogram(&mut self, name: &str, durations: &Durations) {
-        if !self.begin(name) {
-            return;
+        if self.begin(name) {
+            let buckets = Durations::ENDS_MS.into_iter().map(seconds).zip(durations.counts);
+            self.buckets(name, &[], buckets, seconds(durations.sum_ms), durations.count);
         }
-        let (bucket, mut sum) = (format!("{name}_bucket"), 0);
-        for (end, count) in Durations::ENDS_MS.into_iter().zip(durations.counts) {
-            sum += count;
-            self.sample(&bucket, &[("le", &seconds(end))], sum);
+    }
+
+    /// Adds the samples of one histogram. Each bucket is its upper end, with the number of values that are in no lower
+    /// bucket. `count` includes the values above all ends.
+    pub(crate) fn buckets(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        buckets: impl Iterator<Item = (f64, u64)>,
+        sum: f64,
+        count: u64,
+    ) {
+        let (bucket, mut up_to_end) = (format!("{name}_bucket"), 0);
+        for (end, in_bucket) in buckets {
+            up_to_end += in_bucket;
+            self.sample(&bucket, &[labels, &[("le", &end.to_string())]].concat(), up_to_end);
         }
-        self.sample(&bucket, &[("le", "+Inf")], durations.count);
-        self.sample(&format!("{name}_sum"), &[], seconds(durations.sum_ms));
-        self.sample(&format!("{name}_count"), &[], durations.count);
+        self.sample(&bucket, &[labels, &[("le", "+Inf")]].concat(), count);
+        self.totals(name, labels, sum, count);
+    }
+
+    /// Adds the sum and the number of the values of a histogram or a summary.
+    pub(crate) fn totals(&mut self, name: &str, labels: &[(&str, &str)], sum: f64, count: u64) {
+        self.sample(&format!("{name}_sum"), labels, sum);
+        self.sample(&format!("{name}_count"), labels, count);
     }
 
     /// Returns the whole text.
@@ -90,9 +108,13 @@ impl MetricsPage {
     }
 }
 
-fn seconds(ms: u64) -> String {
-    (ms as f64 / 1000.0).to_string()
+fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1000.0
 }
+
+/// The buckets for durations, from a fast disk sync to a very long wait.
+pub(super) const SECONDS: [f64; 14] =
+    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
 
 #[cfg(test)]
 mod tests {

@@ -13,6 +13,7 @@
 //! `Part::Outside` does not store the log.
 
 use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::cluster::monitoring;
@@ -23,7 +24,7 @@ use protocol::ClusterTime;
 use protocol::effects::Part;
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::archive::ArchiveStats;
-use protocol::state::{LimitView, PrefixQuota, Room, StateStats};
+use protocol::state::{LimitView, PrefixQuota, Room, StateStats, TokenView};
 use sdk::error::Error;
 use sdk::tasks::schedules;
 
@@ -60,6 +61,9 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
         add_status(&mut page, status);
     }
     add_members(&mut page, &state.node.members());
+    state.requests.add_to(&mut page);
+    page.gauge("process_start_time_seconds", state.started_s);
+    page.gauge("tenure_last_backup_seconds", state.last_backup_s.load(Ordering::Relaxed));
     if page.begin("tenure_audit_lines_dropped_total") {
         page.sample("tenure_audit_lines_dropped_total", &[], security::audit::dropped());
     }
@@ -81,9 +85,11 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
         let workers = CachedWorkers::default();
         let read_resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
         let read_prefixes = tokio::time::timeout(TIMEOUT, client.prefix_quotas());
+        let unrestricted = state.node.client().stale();
+        let read_tokens = tokio::time::timeout(TIMEOUT, unrestricted.tokens());
         let count_problems = problems::for_metrics(&state, &status, state.client(&headers), &workers);
-        let (problem_counts, runs, resources, prefixes) =
-            tokio::join!(count_problems, read_runs, read_resources, read_prefixes);
+        let (problem_counts, runs, resources, prefixes, tokens) =
+            tokio::join!(count_problems, read_runs, read_resources, read_prefixes, read_tokens);
 
         add_problems(&mut page, problem_counts);
         if let Ok(Ok(resources)) = resources {
@@ -91,6 +97,9 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
         }
         if let Ok(Ok(prefixes)) = prefixes {
             add_prefixes(&mut page, &prefixes);
+        }
+        if let Ok(Ok(tokens)) = tokens {
+            add_tokens(&mut page, &tokens);
         }
         // A failure of this read is not hidden: the check for problems reads the same data, and counts its own failure
         // in `tenure_unchecked`.
@@ -238,6 +247,18 @@ fn add_prefixes(page: &mut MetricsPage, prefixes: &[PrefixQuota]) {
     };
     add("tenure_prefix_data_bytes", |one| one.taken);
     add("tenure_prefix_quota_bytes", |one| one.quota);
+}
+
+/// Adds the tokens that will expire. A request with a prefix sees only the tokens within that prefix.
+fn add_tokens(page: &mut MetricsPage, tokens: &[TokenView]) {
+    let (metric, now) = ("tenure_token_expiry_seconds", security::unix_time());
+    if page.begin(metric) {
+        for TokenView { name, access, left } in tokens.iter().filter(|token| admission::covers(&token.access.prefix)) {
+            if let Some(left) = left.filter(|left| !left.is_zero()) {
+                page.sample(metric, &[("token", name), ("prefix", &access.prefix)], now.saturating_add(left.as_secs()));
+            }
+        }
+    }
 }
 
 fn add_archive(page: &mut MetricsPage, archive: &ArchiveStats, now: ClusterTime) {

@@ -10,6 +10,7 @@ mod overview;
 pub(crate) mod page;
 mod problems;
 mod recorder;
+pub(crate) mod request_metrics;
 mod resource_metrics;
 mod schedule_metrics;
 mod workers;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
 use parking_lot::Mutex;
 
-use super::exposition::MetricsPage;
+use super::exposition::{MetricsPage, SECONDS};
 
 /// All metrics of a process.
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct Observations(Mutex<MetricTally>);
 
 #[derive(Clone, Default)]
 struct MetricTally {
-    /// The numbers of values up to each of [`SECONDS`].
+    /// The number of values in each bucket of [`SECONDS`].
     buckets: [u64; SECONDS.len()],
     /// The last [`RECENT_MAX`] values.
     recent: VecDeque<f64>,
@@ -131,7 +131,9 @@ impl<T: Default> MetricFamily<T> {
 impl HistogramFn for Observations {
     fn record(&self, value: f64) {
         let mut tally = self.0.lock();
-        tally.buckets.iter_mut().zip(SECONDS).for_each(|(count, end)| *count += u64::from(value <= end));
+        if let Some(count) = tally.buckets.get_mut(SECONDS.partition_point(|end| *end < value)) {
+            *count += 1;
+        }
         if tally.recent.len() == RECENT_MAX {
             tally.recent.pop_front();
         }
@@ -144,21 +146,16 @@ impl HistogramFn for Observations {
 impl MetricTally {
     fn add_to(mut self, page: &mut MetricsPage, name: &str, labels: &[(&str, &str)]) {
         if has_buckets(name) {
-            let ends = SECONDS.iter().map(f64::to_string).zip(self.buckets).chain([("+Inf".into(), self.count)]);
-            for (end, count) in ends {
-                page.sample(&format!("{name}_bucket"), &[labels, &[("le", &end)]].concat(), count);
-            }
-        } else {
-            let recent = self.recent.make_contiguous();
-            recent.sort_by(f64::total_cmp);
-            for quantile in QUANTILES {
-                let place = (quantile * recent.len().saturating_sub(1) as f64).round() as usize;
-                let value = recent.get(place).unwrap_or(&0.0);
-                page.sample(name, &[labels, &[("quantile", &quantile.to_string())]].concat(), value);
-            }
+            return page.buckets(name, labels, SECONDS.into_iter().zip(self.buckets), self.sum, self.count);
         }
-        page.sample(&format!("{name}_sum"), labels, self.sum);
-        page.sample(&format!("{name}_count"), labels, self.count);
+        let recent = self.recent.make_contiguous();
+        recent.sort_by(f64::total_cmp);
+        for quantile in QUANTILES {
+            let place = (quantile * recent.len().saturating_sub(1) as f64).round() as usize;
+            let value = recent.get(place).unwrap_or(&0.0);
+            page.sample(name, &[labels, &[("quantile", &quantile.to_string())]].concat(), value);
+        }
+        page.totals(name, labels, self.sum, self.count);
     }
 }
 
@@ -166,10 +163,6 @@ impl MetricTally {
 fn has_buckets(name: &str) -> bool {
     name.ends_with("_seconds")
 }
-
-/// The buckets for durations, from a fast disk sync to a very long wait.
-const SECONDS: [f64; 14] =
-    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
 
 const QUANTILES: [f64; 7] = [0.0, 0.5, 0.9, 0.95, 0.99, 0.999, 1.0];
 

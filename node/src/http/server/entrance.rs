@@ -48,6 +48,7 @@ impl Entrance {
         // Turns a panic into an error response.
         let next = |request| panics::answer(request, next);
         let next = |request| forbid_caching(request, next);
+        let next = |request| state.requests.count(request, next);
         // Turns a temporary error into an event, so that a browser's `EventSource` reconnects.
         streams::reconnecting(request, next).await
     }

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::mem::take;
 use std::sync::Arc;
+use std::time::Instant;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::unescaped_text;
@@ -20,6 +21,7 @@ use protocol::state::RightKind;
 
 use super::auditing;
 use super::upload::Upload;
+use crate::http::monitoring::request_metrics::RouteDurations;
 use crate::http::{HttpState, client_release};
 
 /// The targets of each path.
@@ -32,6 +34,7 @@ pub(super) struct RouteTarget {
     pub(super) kind: Option<RightKind>,
     pub(super) has_body: bool,
     pub(super) handler: RouteHandler,
+    pub(super) durations: Arc<RouteDurations>,
 }
 
 /// A type-erased handler. It parses the parameters and the body of its endpoint itself.
@@ -84,10 +87,13 @@ impl HttpRouter {
         let mut upload = Upload::new(&state.budget, path);
         let body = if target.has_body { upload.receive(body).await } else { Ok(Bytes::new()) };
         let names = found.params.iter().map(|(_, name)| unescaped_text(name)).collect();
+        let begin = Instant::now();
         let answer =
             (target.handler)(RoutedRequest { state: state.clone(), headers, kind: target.kind, names, query, body })?;
+        let answer = answer.await;
+        target.durations.record(begin.elapsed());
         // The response is charged before any further wait, in which other requests could build theirs.
-        let mut response = state.budget.charge_response(answer.await?, method.is_safe());
+        let mut response = state.budget.charge_response(answer?, method.is_safe());
         // A client may start a watch at the revision of a list of keys. A revision is valid only in its own cluster, so
         // the list carries the cluster's id.
         if method.is_safe()

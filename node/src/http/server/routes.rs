@@ -27,17 +27,23 @@ use serde::Serialize;
 
 use super::router::{HandlerFuture, HttpRouter, RouteHandler, RouteTarget, RoutedRequest};
 use crate::http::HttpState;
+use crate::http::monitoring::request_metrics::RequestMetrics;
 
 /// The routes that have a handler so far.
-#[derive(Default)]
 pub(crate) struct Routes {
     /// Each path, with one target for each of its methods.
     paths: Vec<(String, Vec<RouteTarget>)>,
     /// The endpoints that were added, which `finish` compares with the declared ones.
     served: Vec<Route>,
+    requests: Arc<RequestMetrics>,
 }
 
 impl Routes {
+    /// Begins without routes. The routes will record their durations in `requests`.
+    pub(crate) fn new(requests: Arc<RequestMetrics>) -> Self {
+        Self { paths: Vec::new(), served: Vec::new(), requests }
+    }
+
     /// Adds the handler of an endpoint. The header `Allow` lists the methods of a path in the order of these calls.
     pub(crate) fn add<P: PathParameters + 'static, I: Input + 'static, A: 'static, R: RespondsWith<A> + 'static, F>(
         &mut self,
@@ -63,7 +69,8 @@ impl Routes {
     pub(crate) fn refuse_verbs(&mut self, path: &str, error: fn(name: &str, verb: &str) -> Diagnostic) {
         let handler: RouteHandler =
             Arc::new(move |call: RoutedRequest<'_>| -> HandlerFuture { Err(error(&call.names[0], &call.names[1])) });
-        self.add_target(path, RouteTarget { method: const { &Method::POST }, kind: None, has_body: false, handler });
+        let (method, durations) = (const { &Method::POST }, Arc::default());
+        self.add_target(path, RouteTarget { method, kind: None, has_body: false, handler, durations });
     }
 
     /// Returns the router.
@@ -82,7 +89,8 @@ impl Routes {
 
     fn insert(&mut self, route: Route, has_body: bool, handler: RouteHandler) {
         for (path, kind) in route.paths() {
-            self.add_target(&path, RouteTarget { method: route.method, kind, has_body, handler: handler.clone() });
+            let (method, durations) = (route.method, self.requests.route(route.method, &path));
+            self.add_target(&path, RouteTarget { method, kind, has_body, handler: handler.clone(), durations });
         }
         self.served.push(route);
     }
@@ -181,6 +189,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "PUT /v1/limits/{name}")]
     fn an_endpoint_without_a_handler_is_named() {
-        drop(Routes::default().finish());
+        drop(Routes::new(Arc::default()).finish());
     }
 }

@@ -110,6 +110,33 @@ async fn a_refusal_names_the_role_that_is_needed() {
 }
 
 #[tokio::test]
+async fn the_metrics_have_refused_requests_and_the_expiry_of_tokens_within_the_prefix() {
+    let (fixture, begin) = (guarded(), security::unix_time());
+    for (name, prefix) in [("resizer", "photos/"), ("cutter", "videos/")] {
+        let access = Access { role: ClientRole::Submitter, prefix: prefix.into() };
+        fixture.own().create_token(name, access, Some(Duration::from_secs(86_400))).await.unwrap();
+    }
+    let (photos, revoked) =
+        (fixture.holder("a", ClientRole::Submitter, "photos/").await, fixture.holder("b", ClientRole::Admin, "").await);
+    fixture.own().revoke_token("b").await.unwrap();
+    let address = fixture.server.address().to_string();
+    revoked.send_to(&address, put("photos/a")).await.unwrap_err();
+    for key in ["photos/a", "photos/b", "videos/c"] {
+        assert_eq!(photos.send_to(&address, put(key)).await.is_ok(), key != "videos/c");
+    }
+
+    let page = String::from_utf8(photos.send(Request::get("/metrics")).await.unwrap().body.to_vec()).unwrap();
+    views::metric_labels::check(&page);
+    let value = |series: &str| page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<u64>().ok());
+    let statuses = [401, 403, 503].map(|status| value(&format!(r#"tenure_http_requests_total{{status="{status}"}}"#)));
+    assert_eq!(statuses, [Some(1), Some(1), Some(0)], "{page}");
+    assert_eq!(value(r#"tenure_http_request_seconds_count{method="PUT",route="/v1/kv/{*key}"}"#), Some(3), "{page}");
+    let expiry = value(r#"tenure_token_expiry_seconds{token="resizer",prefix="photos/"}"#).unwrap();
+    assert!((begin + 86_399..=security::unix_time() + 86_400).contains(&expiry), "{page}");
+    assert_eq!(page.matches("\ntenure_token_expiry_seconds").count(), 1, "{page}");
+}
+
+#[tokio::test]
 async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let (toy, stopping) = (Toy::new(), CancellationToken::new());
     let node = toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default().into())));
