@@ -50,6 +50,25 @@ fn a_node_that_runs_is_named_and_a_taken_port_is_a_fault() {
 }
 
 #[test]
+fn the_findings_about_a_cluster_are_the_problems_that_it_reports() {
+    let mut cluster = TestCluster::start();
+    ask(&cluster, &["submit", "mistyped", "1", "--queue"]);
+    cluster.processes.kill(2);
+    let node = cluster.processes.http(0).to_string();
+    cluster.until("each problem is one finding, and no voter is judged again", || {
+        let output = tenure(&["-o", "json", "doctor", "--node", &node], cluster.processes.folder());
+        let report: Value = serde_json::from_slice(&output.stdout).expect("one document");
+        let findings = report["findings"].as_array().expect("a list");
+        let levels = |field: &str, name: &str| {
+            Vec::from_iter(findings.iter().filter(|it| it[field] == name).filter_map(|it| it["level"].as_str()))
+        };
+        ["margin", "voter-down", "no-worker"].map(|code| levels("what", code)) == [["fault"], ["warning"], ["warning"]]
+            && levels("check", "voters").is_empty()
+            && output.status.code() == Some(1)
+    });
+}
+
+#[test]
 fn a_node_that_encrypts_is_known_without_its_secret() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let secret = folder.path().join("test.secret");

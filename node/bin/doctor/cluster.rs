@@ -1,22 +1,20 @@
-//! The checks of `tenure doctor` for a running cluster: its nodes, voters, releases, quota and elections.
+//! The checks of `tenure doctor` for a running cluster.
 //!
-//! `ClusterResponses::ask` collects the responses, and each `judge_…` function turns some of them into findings. A
-//! `Seat` is a node in the list of voters, and its `is_here` is true if it responds to the master and keeps up with the
-//! log.
+//! The cluster diagnoses its own problems, and the doctor passes them on. It adds only what the cluster does not
+//! report: whether each node is ready, runs the same release and has a session, and whether the target number of voters
+//! is a good one.
 
 use std::collections::BTreeMap;
 
 use api::client::Cluster;
 use api::cluster::{problems, roster, status};
 use api::diagnostic::Diagnostic;
-use api::types::{ClusterProblem, Member, Part, Presence, ProblemCode, Quota, RosterStatus, Seat, Severity};
-use protocol::profile::Profile;
-use protocol::state::majority_zone;
+use api::types::{ClusterProblem, ClusterProblems, Member, Part, Presence, Quota, RosterStatus, Severity, Status};
 use protocol::version::Version;
 
-use super::finding::{Finding, FindingLevel, list, size};
+use super::finding::{Finding, FindingLevel, list};
 use super::limits;
-use super::nodes::{NodeResponses, NodeSurvey};
+use super::nodes::NodeSurvey;
 
 /// The responses of a cluster.
 #[derive(Debug)]
@@ -26,8 +24,7 @@ pub(super) struct ClusterResponses {
     roster: Option<RosterStatus>,
     /// `None` without a master.
     pub(super) quota: Option<Quota>,
-    /// Empty if the node does not report them.
-    problems: Vec<ClusterProblem>,
+    problems: Result<ClusterProblems, Diagnostic>,
     /// The responses of the individual nodes, and the findings about nodes that did not respond.
     nodes: NodeSurvey,
 }
@@ -46,32 +43,29 @@ impl ClusterResponses {
             client.fetch(problems::LIST.at(())),
             NodeSurvey::ask(client, &answer.members),
         );
-        let problems = problems.unwrap_or_default().problems;
         Ok(Self { members: answer.members, roster: roster.ok(), quota: quota.ok(), problems, nodes })
     }
 
     /// Returns the name of the cluster, for people.
     pub(super) fn name(&self) -> String {
-        let status = self.nodes.answers.first().map(|answer| &answer.status);
-        status.map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
+        self.nodes
+            .answers
+            .first()
+            .map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
     }
 
     /// Judges the responses. With `checks_this_machine`, the limits of this machine are compared with the cluster.
-    pub(super) fn judge(self, checks_this_machine: bool, profile: &Profile) -> Vec<Finding> {
-        let Self { members, roster, quota, problems, nodes: NodeSurvey { answers, missing } } = self;
+    pub(super) fn judge(self, checks_this_machine: bool) -> Vec<Finding> {
+        let Self { members, roster, problems, nodes: NodeSurvey { answers, missing }, .. } = self;
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
-        findings.extend(roster.iter().flat_map(|roster| judge_voters(roster, &problems)));
-        findings.extend(roster.iter().flat_map(|roster| judge_voter_placement(&roster.voters, &members)));
+        findings.extend(reported_problems(problems));
+        findings.extend(roster.and_then(|roster| judge_target(roster.target)));
         findings.extend(judge_members(&members));
         if checks_this_machine {
             findings.extend(limits::check_neighbours(members.len() as u64));
         }
-        findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
-        findings.extend(quota.iter().flat_map(judge_quota));
-        findings.extend(problems.into_iter().filter_map(judge_problem));
-        findings.extend(judge_election(&answers));
-        findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
+        findings.push(judge_releases(&members, answers.iter().filter_map(|status| status.version).max()));
         findings
     }
 }
@@ -84,9 +78,9 @@ struct UnreadyNodes<'a> {
 }
 
 /// Judges the conditions for readiness. Nodes with the same problem share a finding.
-fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
+fn judge_unready(answers: &[Status]) -> Vec<Finding> {
     let mut problems: BTreeMap<(&str, &str), UnreadyNodes<'_>> = BTreeMap::new();
-    for NodeResponses { status, .. } in answers {
+    for status in answers {
         // A node without a master gives the remedy only once, for all conditions.
         let general = status.waits_for.as_ref().and_then(|wait| wait.hint.as_deref());
         for unready in &status.unready {
@@ -108,16 +102,30 @@ fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
     judged.collect()
 }
 
-/// Judges the number of voters, and each voter that does not respond.
-fn judge_voters(roster: &RosterStatus, problems: &[ClusterProblem]) -> Vec<Finding> {
-    let voters = roster.voters.len();
-    let more = if usize::from(roster.target) > voters {
-        "start more nodes with --join: they become voters"
-    } else {
-        "start more nodes with --join, then `tenure node promote NAME`"
+/// Returns the problems that the cluster reports, and the checks that it could not make.
+fn reported_problems(response: Result<ClusterProblems, Diagnostic>) -> Vec<Finding> {
+    let finding = |level, what: &str, value: String| Finding::new(level, "problems", what, value);
+    let ClusterProblems { problems, omitted, unchecked, .. } = response
+        .unwrap_or_else(|error| ClusterProblems { unchecked: vec![error.message], ..ClusterProblems::default() });
+    let of_problem = |ClusterProblem { code, severity, prefix, message, hint, .. }| {
+        // The problem of an application is no fault of the cluster.
+        let is_fault = severity == Severity::Critical && prefix.is_none();
+        finding(if is_fault { FindingLevel::Fault } else { FindingLevel::Warning }, code.as_str(), message).remedy(hint)
     };
-    let (level, remedy) = match voters {
-        0 => return Vec::new(),
+    let mut findings = Vec::from_iter(problems.into_iter().map(of_problem));
+    findings.extend((omitted > 0).then(|| finding(FindingLevel::Note, "further problems", omitted.to_string())));
+    findings.extend(unchecked.into_iter().map(|check| finding(FindingLevel::Warning, "unchecked", check)));
+    if findings.is_empty() {
+        findings.push(finding(FindingLevel::Ok, "problems of the cluster", "none".to_owned()));
+    }
+    findings
+}
+
+/// Judges the target number of voters. The cluster reports whether it has them.
+fn judge_target(target: u8) -> Option<Finding> {
+    let more = "start more nodes with --join, then `tenure node promote NAME`";
+    let (level, remedy) = match target {
+        0 => return None,
         1 => (FindingLevel::Warning, format!("all data is lost if this voter's disk fails; {more}")),
         2 => (FindingLevel::Warning, format!("the cluster stops if either voter fails; {more}")),
         4 | 6 => (
@@ -127,48 +135,10 @@ fn judge_voters(roster: &RosterStatus, problems: &[ClusterProblem]) -> Vec<Findi
         ),
         _ => (FindingLevel::Ok, String::new()),
     };
-    let count = Finding::new(level, "voters", "voters", voters.to_string()).should_be("3, 5 or 7").remedy(remedy);
-    let silent = roster.voters.iter().filter(|seat| seat.is_here == Some(false)).map(|Seat { label, .. }| {
-        let finding =
-            Finding::new(FindingLevel::Fault, "voters", format!("voter {label}"), "does not answer the master");
-        let is_cause = |problem: &&ClusterProblem| {
-            problem.subject == *label
-                && matches!(problem.code, ProblemCode::SlowDisk | ProblemCode::SlowNode | ProblemCode::CutOff)
-        };
-        match problems.iter().find(is_cause) {
-            Some(cause) => finding.should_be("keeping up").remedy(&cause.hint),
-            None => finding.should_be("linked").remedy(format!(
-                "start it again, or check the network; if it is permanently lost: `tenure node remove {label}`"
-            )),
-        }
-    });
-    std::iter::once(count).chain(silent).collect()
+    Some(Finding::new(level, "voters", "intended voters", target.to_string()).should_be("3, 5 or 7").remedy(remedy))
 }
 
-/// Judges the zones of the voters, and each voter that should have no vote.
-fn judge_voter_placement(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
-    let zones: Vec<&str> = voters.iter().filter_map(|seat| seat.zone.as_deref()).collect();
-    let has_other = |zone: &str| members.iter().filter_map(|member| member.zone.as_deref()).any(|other| other != zone);
-    // A zone with a majority of the voters is worth a warning only if the cluster has a node in another zone.
-    let crowded = majority_zone(&zones, voters.len()).filter(|(zone, _)| has_other(zone)).map(|(zone, count)| {
-        Finding::new(
-            FindingLevel::Warning,
-            "voters",
-            format!("voters in zone {zone}"),
-            format!("{count} of {}", voters.len()),
-        )
-        .should_be("a minority")
-        .remedy("run nodes that may vote in three zones; voters are then rebalanced, except promoted nodes")
-    });
-    let unwanted = voters.iter().filter(|seat| seat.never_votes).map(|Seat { label, .. }| {
-        Finding::new(FindingLevel::Warning, "voters", format!("voter {label}"), "runs with --never-vote")
-            .should_be("replaced")
-            .remedy(format!("start a node that may vote, or `tenure node demote {label}`"))
-    });
-    crowded.into_iter().chain(unwanted).collect()
-}
-
-/// Judges the nodes without a vote. `judge_voters` covers the voters.
+/// Judges the nodes without a vote. The cluster reports the voters.
 fn judge_members(members: &[Member]) -> Vec<Finding> {
     let is_voter = |member: &Member| matches!(member.role, Some(Part::Master | Part::Voter));
     let is_foreign = |member: &Member| member.foreign_cluster.is_some();
@@ -238,73 +208,10 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
         .remedy(remedy)
 }
 
-fn judge_quota(quota: &Quota) -> Vec<Finding> {
-    let judge = |what: &str, taken: u64, limit: u64, remedy: &str| {
-        let level = if taken >= limit {
-            FindingLevel::Fault
-        } else if taken >= limit / 10 * 8 {
-            FindingLevel::Warning
-        } else {
-            FindingLevel::Ok
-        };
-        Finding::new(level, "quota", what, size(taken))
-            .should_be(format!("below 80 % of {}", size(limit)))
-            .remedy(remedy)
-    };
-    vec![
-        judge("data", quota.taken_bytes, quota.quota_bytes, "delete data, or raise the quota: `tenure quota SIZE`"),
-        judge(
-            "unfinished tasks",
-            quota.backlog_bytes,
-            quota.backlog_max_bytes,
-            "start more nodes, or `tenure task purge --kind KIND`",
-        ),
-    ]
-}
-
-/// Returns the finding for a problem that the cluster reports itself, or `None` unless it concerns the infrastructure.
-/// It is a fault only if the cluster cannot work around it.
-fn judge_problem(problem: ClusterProblem) -> Option<Finding> {
-    let ClusterProblem { code, severity, message, hint, .. } = problem;
-    let (check, subject) = match code {
-        ProblemCode::Store => ("store", "outputs"),
-        ProblemCode::FailingLink | ProblemCode::CutOff | ProblemCode::PacketLoss | ProblemCode::BlockedUdp => {
-            ("links", "between nodes")
-        }
-        ProblemCode::FailingArchive | ProblemCode::ArchiveStalled | ProblemCode::LostResults => {
-            ("archive", "finished tasks")
-        }
-        ProblemCode::SlowDisk => ("writes", "recent commits"),
-        ProblemCode::Clock => ("clocks", "date"),
-        ProblemCode::OtherHistory | ProblemCode::GoneBack => ("history", "committed writes"),
-        ProblemCode::SlowNode => ("cpu", "recent timers"),
-        _ => return None,
-    };
-    let level = if severity == Severity::Critical { FindingLevel::Fault } else { FindingLevel::Warning };
-    Some(Finding::new(level, check, subject, message).remedy(hint))
-}
-
-/// Judges the time since the last election, if the nodes report it. The first election of a cluster does not count.
-fn judge_election(answers: &[NodeResponses]) -> Option<Finding> {
-    let epoch = answers.iter().map(|answer| answer.status.epoch).max().filter(|epoch| *epoch > FIRST_EPOCH)?;
-    // A node that has just started has just entered the epoch, although the election was earlier.
-    let current = answers.iter().filter(|answer| answer.status.epoch == epoch);
-    let age_s = current.filter_map(|answer| answer.epoch_age_s).max()?.max(0);
-    let level = if age_s < QUIET_S { FindingLevel::Note } else { FindingLevel::Ok };
-    let finding = Finding::new(level, "elections", "last election", format!("{age_s} s ago, epoch {epoch}"));
-    let remedy = "if no node was restarted, look for slow disks and links in the logs of the nodes";
-    Some(finding.should_be(format!("more than {QUIET_S} s ago")).remedy(remedy))
-}
-
-/// The epoch of the first leader of a cluster.
-const FIRST_EPOCH: u64 = 2;
-
-/// Time without an election after which a cluster counts as quiet, in seconds.
-const QUIET_S: i64 = 300;
-
 #[cfg(test)]
 mod tests {
-    use api::types::{Status, Unready};
+    use api::diagnostic::Code;
+    use api::types::{ProblemCode, Unready};
 
     use super::*;
 
@@ -314,33 +221,27 @@ mod tests {
 
     #[test]
     fn an_odd_number_of_voters_from_three_on_is_good() {
-        let roster = |count: usize| RosterStatus { voters: vec![Seat::default(); count], ..RosterStatus::default() };
-        for (count, level) in [
-            (1, FindingLevel::Warning),
-            (2, FindingLevel::Warning),
-            (3, FindingLevel::Ok),
-            (4, FindingLevel::Note),
-            (5, FindingLevel::Ok),
-        ] {
-            assert_eq!(levels(&judge_voters(&roster(count), &[])), [level], "{count} voters");
-        }
-        let mut three = roster(3);
-        three.voters[1].is_here = Some(false);
-        assert_eq!(levels(&judge_voters(&three, &[])), [FindingLevel::Ok, FindingLevel::Fault]);
-        let disk = ClusterProblem { code: ProblemCode::SlowDisk, hint: "its disk".into(), ..ClusterProblem::default() };
-        let found = format!("{:?}", judge_voters(&three, &[disk]));
-        assert!(found.contains("its disk") && !found.contains("node remove"), "{found}");
-        assert!(judge_voters(&roster(0), &[]).is_empty(), "there is no cluster yet");
+        use FindingLevel::{Note, Ok, Warning};
+        let level = |target| judge_target(target).map(|finding| finding.level);
+        assert_eq!([1, 2, 3, 4, 5].map(level), [Warning, Warning, Ok, Note, Ok].map(Some));
+        assert_eq!(level(0), None, "there is no cluster yet");
     }
 
     #[test]
-    fn a_majority_in_one_zone_and_an_unwanted_vote_are_warnings() {
-        let seat = |zone: &str| Seat { zone: Some(zone.into()), ..Seat::default() };
-        let members = ["a", "b"].map(|zone| Member { zone: Some(zone.into()), ..Member::default() });
-        assert!(judge_voter_placement(&["a", "b", "c"].map(seat), &members).is_empty());
-        assert!(judge_voter_placement(&["a"; 3].map(seat), &members[..1]).is_empty(), "all nodes are in one zone");
-        let voters = [seat("a"), seat("a"), Seat { never_votes: true, ..Seat::default() }];
-        assert_eq!(levels(&judge_voter_placement(&voters, &members)), [FindingLevel::Warning, FindingLevel::Warning]);
+    fn only_a_critical_problem_of_the_cluster_is_a_fault_and_a_missing_list_is_no_health() {
+        let problem = |(severity, prefix): (Severity, Option<&str>)| ClusterProblem {
+            code: ProblemCode::Other("of-a-later-release".into()),
+            severity,
+            prefix: prefix.map(str::to_owned),
+            ..ClusterProblem::default()
+        };
+        let problems = [(Severity::Critical, None), (Severity::Critical, Some("")), (Severity::Warning, None)];
+        let found =
+            ClusterProblems { problems: problems.map(problem).into(), omitted: 2, ..ClusterProblems::default() };
+        let expected = [FindingLevel::Fault, FindingLevel::Warning, FindingLevel::Warning, FindingLevel::Note];
+        assert_eq!(levels(&reported_problems(Ok(found))), expected);
+        assert_eq!(levels(&reported_problems(Ok(ClusterProblems::default()))), [FindingLevel::Ok]);
+        assert_eq!(levels(&reported_problems(Err(Diagnostic::new(Code::Deadline, "late")))), [FindingLevel::Warning]);
     }
 
     #[test]
@@ -372,39 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cluster_is_a_fault() {
-        let quota = |taken_bytes, backlog_bytes| {
-            levels(&judge_quota(&Quota {
-                taken_bytes,
-                quota_bytes: 1000,
-                backlog_bytes,
-                backlog_max_bytes: 800,
-                ..Quota::default()
-            }))
-        };
-        assert_eq!(quota(700, 0), [FindingLevel::Ok, FindingLevel::Ok]);
-        assert_eq!(quota(800, 700), [FindingLevel::Warning, FindingLevel::Warning]);
-        assert_eq!(quota(1000, 800), [FindingLevel::Fault, FindingLevel::Fault]);
-    }
-
-    #[test]
     fn nodes_with_the_same_problem_share_a_finding() {
         let unready = |check: &str| Status {
             unready: vec![Unready { check: check.into(), why: "why".into(), ..Unready::default() }],
             ..Status::default()
         };
-        let answers = ["master", "master", "seat"].map(|check| NodeResponses::new(unready(check), None));
+        let answers = ["master", "master", "seat"].map(unready);
         assert_eq!(levels(&judge_unready(&answers)), [FindingLevel::Fault, FindingLevel::Warning]);
         assert_eq!(levels(&judge_unready(&[])), [FindingLevel::Ok]);
-    }
-
-    #[test]
-    fn an_election_is_noted_for_a_while() {
-        let at = |epoch, age| NodeResponses::new(Status { epoch, ..Status::default() }, age);
-        let level = |answers: &[NodeResponses]| judge_election(answers).map(|finding| finding.level);
-        assert_eq!(level(&[at(7, Some(20)), at(6, Some(900))]), Some(FindingLevel::Note));
-        assert_eq!(level(&[at(7, Some(20)), at(7, Some(900))]), Some(FindingLevel::Ok), "the first node was restarted");
-        assert_eq!(level(&[at(7, None)]), None);
-        assert_eq!(level(&[at(2, Some(20))]), None, "the first election");
     }
 }

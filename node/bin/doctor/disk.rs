@@ -137,26 +137,15 @@ fn to_u64(number: impl Into<u64>) -> u64 {
     number.into()
 }
 
-/// Judges the durations of writes that were measured here. There is at least one.
+/// Judges the durations of writes that were measured here. There is at least one. Every write to the cluster waits for
+/// the disks of most voters. A disk that finishes no write for an election timeout counts as stalled, and its node as
+/// unfit to lead.
 fn judge_writes(what: &str, durations: &[Duration], profile: &Profile) -> Finding {
     let mut sorted = durations.to_vec();
     sorted.sort_unstable();
     let median = sorted.get(sorted.len() / 2).copied().unwrap_or_default();
     let slowest = sorted.last().copied().unwrap_or_default();
     let value = format!("median {:.1} ms, slowest {:.1} ms", ms(median), ms(slowest));
-    slow_writes(what, value, median, slowest, profile)
-}
-
-/// Judges the median and the slowest duration of small writes, which `value` shows as text. Every write to the cluster
-/// waits for the disks of most voters. A disk that finishes no write for an election timeout counts as stalled, and its
-/// node as unfit to lead.
-pub(super) fn slow_writes(
-    what: &str,
-    value: String,
-    median: Duration,
-    slowest: Duration,
-    profile: &Profile,
-) -> Finding {
     let timeout = profile.election_timeout;
     let level = if slowest >= timeout {
         FindingLevel::Fault

@@ -95,17 +95,16 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> 
         responses.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {time_limit:?}"))));
     let mut findings = Vec::new();
     let mut checked = Vec::new();
-    let profile = args.node.profile.timers();
     if let Some(machine) = machine {
         let quota =
             responses.as_ref().ok().and_then(|responses| responses.quota.as_ref()).map(|quota| quota.quota_bytes);
-        findings.extend(machine.judge(quota.unwrap_or(tenure::Quota::default().0), &profile));
+        findings.extend(machine.judge(quota.unwrap_or(tenure::Quota::default().0), &args.node.profile.timers()));
         checked.push("this machine".to_owned());
     }
     match responses {
         Ok(responses) => {
             checked.push(responses.name());
-            findings.extend(responses.judge(checks_this_machine, &profile));
+            findings.extend(responses.judge(checks_this_machine));
         }
         Err(error) => findings.push(unreached(&error, &client, expects_cluster(frame))),
     }

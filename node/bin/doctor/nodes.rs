@@ -1,41 +1,27 @@
-//! The nodes of a cluster, each asked over HTTP for its status and its metrics.
+//! The nodes of a cluster, each asked over HTTP for its status.
 //!
 //! A node may serve HTTP only on its own machine. Such a node is not asked from another one.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use api::client::Cluster;
-use api::cluster::{monitoring, status};
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Member, Status};
 use cli::cluster::fleet::SMALL_MAX;
-use cli::cluster::node_facts::{address, contacts, epoch_age_s};
-use cli::shell::output::ms;
+use cli::cluster::node_facts::{address, contacts};
 use futures_util::future::join_all;
-use protocol::profile::Profile;
 use protocol::sorting::{CollectTree as _, OrderBy as _};
 
-use super::disk::slow_writes;
 use super::finding::{Finding, FindingLevel, list};
 
 /// The result of asking each node directly.
 #[derive(Debug, Default)]
 pub(super) struct NodeSurvey {
-    /// One for each node that responded.
-    pub(super) answers: Vec<NodeResponses>,
+    /// The status of each node that responded.
+    pub(super) answers: Vec<Status>,
     /// The findings about nodes that did not respond.
     pub(super) missing: Vec<Finding>,
-}
-
-/// The responses of one node.
-#[derive(Debug)]
-pub(super) struct NodeResponses {
-    pub(super) status: Status,
-    /// The durations of its writes, if it has written often enough.
-    writes: Option<Histogram>,
-    /// The time since it entered its epoch, in seconds.
-    pub(super) epoch_age_s: Option<i64>,
 }
 
 impl NodeSurvey {
@@ -53,11 +39,11 @@ impl NodeSurvey {
         // Ask all addresses concurrently.
         let results = join_all(addresses.iter().map(|address| ask(client, address))).await;
         let mut errors: Vec<(&str, Diagnostic)> = Vec::new();
-        let mut answers: Vec<NodeResponses> = Vec::new();
+        let mut answers: Vec<Status> = Vec::new();
         for (address, answer) in addresses.iter().copied().zip(results) {
             match answer {
                 // Several addresses may lead to the same node.
-                Ok(answer) if answers.iter().any(|other| other.status.node == answer.status.node) => {}
+                Ok(answer) if answers.iter().any(|other| other.node == answer.node) => {}
                 Ok(answer) => answers.push(answer),
                 // The node speaks HTTPS, and this command has no CA certificate. The command has reached the cluster
                 // through the Unix socket of its own node.
@@ -71,7 +57,7 @@ impl NodeSurvey {
             let (address, _) = targets.iter().find(|(_, node)| *node == member.node)?;
             errors.iter().find(|(other, _)| *other == address.as_str()).map(|(_, error)| error)
         };
-        let is_answered = |member: &Member| answers.iter().any(|answer| answer.status.node == member.node);
+        let is_answered = |member: &Member| answers.iter().any(|answer| answer.node == member.node);
         // A member without a response has either failed to respond, or has no address that this command can use.
         let (mut failed, mut out_of_reach) = (Vec::new(), Vec::new());
         for member in sampled.into_iter().filter(|member| !is_answered(member)) {
@@ -84,22 +70,6 @@ impl NodeSurvey {
         missing.extend(judge_out_of_reach(&out_of_reach));
         missing.extend(judge_skipped(skipped.into_iter().filter(|member| !is_answered(member)).count()));
         Self { answers, missing }
-    }
-}
-
-impl NodeResponses {
-    /// Creates a response without metrics of the disk.
-    #[cfg(test)]
-    pub(super) fn new(status: Status, epoch_age_s: Option<i64>) -> Self {
-        Self { status, writes: None, epoch_age_s }
-    }
-
-    /// Judges the disk of the node.
-    pub(super) fn judge_disk(&self, profile: &Profile) -> Option<Finding> {
-        let writes = self.writes.as_ref()?;
-        let (median, slowest) = (writes.quantile(0.5), writes.quantile(0.999));
-        let value = format!("median {:.1} ms, 99.9th percentile {:.1} ms", ms(median), ms(slowest));
-        Some(slow_writes(&format!("writes of {} to its disk", self.status.label), value, median, slowest, profile))
     }
 }
 
@@ -117,16 +87,8 @@ fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
     (checked, skipped)
 }
 
-async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnostic> {
-    let (status, metrics) = tokio::join!(
-        client.send_to(address, status::STATUS.at(())),
-        client.send_to(address, monitoring::METRICS.at(())),
-    );
-    let status = status?.answer()?;
-    // Without metrics, some checks are left out.
-    let Ok(metrics) = metrics else { return Ok(NodeResponses { status, writes: None, epoch_age_s: None }) };
-    let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));
-    Ok(NodeResponses { status, writes, epoch_age_s: epoch_age_s(&metrics) })
+async fn ask(client: &Cluster, address: &str) -> Result<Status, Diagnostic> {
+    client.send_to(address, status::STATUS.at(())).await?.answer()
 }
 
 /// Judges the nodes that did not respond. In a large cluster they share a finding, with the error of the first.
@@ -163,43 +125,8 @@ fn judge_out_of_reach(labels: &[&str]) -> Option<Finding> {
         .then(|| finding.remedy("run `tenure doctor` on their machines, too, or with a context that reaches them"))
 }
 
-/// The durations of many writes.
-#[derive(Clone, Debug, PartialEq)]
-struct Histogram {
-    /// The cumulative buckets: an upper bound in seconds, and the number of writes that took at most that long.
-    buckets: Vec<(f64, u64)>,
-}
-
-impl Histogram {
-    /// Reads the histogram from the metrics of a node. Returns `None` if there are too few writes.
-    fn read(metrics: &str) -> Option<Self> {
-        let bucket = |line: &str| {
-            let (end, count) = line.strip_prefix(COMMIT_BUCKET_PREFIX)?.split_once("\"} ")?;
-            Some((end.parse().ok()?, count.trim().parse().ok()?))
-        };
-        let buckets: Vec<(f64, u64)> = metrics.lines().filter_map(bucket).take(BUCKETS_MAX).collect();
-        buckets.last().is_some_and(|(_, count)| *count >= COMMITS_MIN).then_some(Self { buckets })
-    }
-
-    /// Returns the duration that this share of the writes does not exceed. It is rounded down to the end of a bucket.
-    fn quantile(&self, share: f64) -> Duration {
-        let all = self.buckets.last().map_or(0, |(_, count)| *count) as f64;
-        let faster = self.buckets.iter().take_while(|(_, count)| (*count as f64) < all * share);
-        faster.last().and_then(|(end, _)| Duration::try_from_secs_f64(*end).ok()).unwrap_or_default()
-    }
-}
-
 /// Maximum number of members that are asked, and of other addresses.
 const ASKED_MAX: usize = 64;
-
-/// The beginning of a line of the histogram that has the durations of a node's commits to its disk.
-const COMMIT_BUCKET_PREFIX: &str = "tenure_store_commit_seconds_bucket{le=\"";
-
-/// The number of commits from which the percentiles are meaningful.
-const COMMITS_MIN: u64 = 1_000;
-
-/// The maximum number of buckets that are read. Tenure's own histograms have fifteen.
-const BUCKETS_MAX: usize = 100;
 
 #[cfg(test)]
 mod tests {
@@ -234,25 +161,5 @@ mod tests {
         assert!(skipped.iter().all(|member| member.role == Some(Part::Member)));
         let error = Diagnostic::new(Code::Unreachable, "refused");
         assert_eq!([SMALL_MAX, 1000].map(|nodes| judge_failed(&[("n", &error); 20], nodes).len()), [20, 1]);
-    }
-
-    #[test]
-    fn slow_disks_are_seen_in_the_metrics() {
-        let metrics = |fast: u64, slow: u64| {
-            let bucket = |end: &str, count: u64| format!("{COMMIT_BUCKET_PREFIX}{end}\"}} {count}\n");
-            let buckets = [("0.001", 0), ("0.01", fast), ("0.25", slow), ("1", 2000), ("+Inf", 2000)];
-            let buckets: String = buckets.map(|(end, count)| bucket(end, count)).concat();
-            format!("# TYPE tenure_store_commit_seconds histogram\n{buckets}tenure_store_commit_seconds_sum 3\n")
-        };
-        let level = |metrics: &str| {
-            let answer =
-                NodeResponses { writes: Histogram::read(metrics), ..NodeResponses::new(Status::default(), None) };
-            answer.judge_disk(&Profile::LAN).map(|finding| finding.level)
-        };
-        assert_eq!(level(&metrics(1990, 2000)), Some(FindingLevel::Ok));
-        assert_eq!(level(&metrics(900, 2000)), Some(FindingLevel::Warning), "the median is above 10 ms");
-        assert_eq!(level(&metrics(1900, 1990)), Some(FindingLevel::Warning), "some take longer than 250 ms");
-        assert_eq!(level("tenure_store_commit_seconds_bucket{le=\"+Inf\"} 7\n"), None, "too few");
-        assert_eq!(level(""), None);
     }
 }

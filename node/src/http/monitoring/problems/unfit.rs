@@ -191,7 +191,7 @@ fn problem(
         ),
         Some(Unfit::UNREACHABLE) => (
             format!("the master cannot reach {}", names(closest)),
-            "see if these workers run; `tenure doctor` checks the links".to_owned(),
+            "see if these workers run, and if their links to the master work".to_owned(),
         ),
         Some(Unfit::DRAINED | Unfit::ZERO_SLOTS) => (
             format!("the suitable ones are drained or have no slots: {}", names(closest)),

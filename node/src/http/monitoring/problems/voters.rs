@@ -136,7 +136,7 @@ impl VoterSymptoms<'_> {
             let hint = symptoms.cut_off_hint(&name_of(self.members, voter), &name_of(self.members, master));
             ("runs, but cannot reach the master", hint)
         } else {
-            let hint = "read its log; `tenure doctor` checks its links and its disk";
+            let hint = "read its log, and run `tenure doctor` on its machine";
             ("runs, but does not answer the master or takes no entries", hint.to_owned())
         }
     }
