@@ -62,6 +62,24 @@ fn one_trace_leads_from_the_caller_through_a_failover_to_the_result() {
     assert!(output.contains(TRACE) && output.contains("-00"), "{output}");
 }
 
+#[test]
+fn a_node_without_root_certificates_exports_over_plain_http() {
+    let (folder, no_roots) = (tempfile::tempdir().expect("there is room"), tempfile::tempdir().expect("there is room"));
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let variables = format!(
+        "OTEL_EXPORTER_OTLP_ENDPOINT=http://{} OTEL_EXPORTER_OTLP_PROTOCOL=http/json OTEL_BSP_SCHEDULE_DELAY=50 \
+         OTEL_SERVICE_NAME=orders SSL_CERT_FILE=/dev/null SSL_CERT_DIR={}",
+        listener.local_addr().expect("it is bound"),
+        no_roots.path().display()
+    );
+    let program = write_script(folder.path(), &format!("export {variables} NO_PROXY=127.0.0.1; exec {BINARY} \"$@\""));
+    let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (program, 1));
+    let spans = Arc::new(Mutex::new(Vec::new()));
+    cluster.spawn(collect(listener, spans.clone()));
+    cluster.ended(&cluster.submit_script("true"));
+    cluster.until("a span arrives", || spans.lock().iter().any(|span| span["name"] == "attempt"));
+}
+
 /// Serves as a collector, and appends the spans that it receives.
 async fn collect(listener: std::net::TcpListener, spans: Arc<Mutex<Vec<Value>>>) {
     let receive = move |body: String| async move {

@@ -20,7 +20,7 @@ impl SpanExport {
     pub(crate) fn start(name: Option<String>) -> Result<Self, Diagnostic> {
         use api::diagnostic::Code;
         use opentelemetry::KeyValue;
-        use opentelemetry_otlp::WithExportConfig as _;
+        use opentelemetry_otlp::{WithExportConfig as _, WithHttpConfig as _};
         use opentelemetry_sdk::Resource;
         use opentelemetry_sdk::resource::TelemetryResourceDetector;
 
@@ -28,10 +28,15 @@ impl SpanExport {
             return Ok(Self { provider: None });
         }
         let unusable = |why: String| {
-            Diagnostic::new(Code::Config, format!("cannot export traces: {why}"))
-                .hint("set OTEL_EXPORTER_OTLP_ENDPOINT to the HTTP port of a collector, such as http://localhost:4318")
+            Diagnostic::new(Code::Config, format!("cannot export traces: {why}")).hint(
+                "OTEL_EXPORTER_OTLP_ENDPOINT must be the HTTP port of a collector, such as http://localhost:4318; \
+                       HTTPS needs the system's root certificates, or SSL_CERT_FILE",
+            )
         };
-        let exporter = opentelemetry_otlp::SpanExporter::builder().with_http().with_protocol(protocol(variable));
+        let mut exporter = opentelemetry_otlp::SpanExporter::builder().with_http().with_protocol(protocol(variable));
+        if uses_plain_http(variable) {
+            exporter = exporter.with_http_client(client_without_roots().map_err(|error| unusable(error.to_string()))?);
+        }
         let exporter = exporter.build().map_err(|error| unusable(error.to_string()))?;
         // Later attributes replace earlier ones.
         let resource = Resource::builder_empty()
@@ -106,6 +111,24 @@ fn protocol(variable: impl Fn(&str) -> Option<String>) -> opentelemetry_otlp::Pr
     opentelemetry_otlp::Protocol::HttpBinary
 }
 
+/// Returns true if the collector is reached without TLS, as the default one is.
+#[cfg(feature = "otel")]
+fn uses_plain_http(variable: impl Fn(&str) -> Option<String>) -> bool {
+    exporter_setting(variable, "ENDPOINT").is_none_or(|endpoint| endpoint.to_ascii_lowercase().starts_with("http://"))
+}
+
+/// Returns a client like the exporter's own, but without root certificates. That one cannot be created on a machine
+/// that has none, such as a small container, even for plain HTTP.
+#[cfg(feature = "otel")]
+fn client_without_roots() -> reqwest::Result<reqwest::blocking::Client> {
+    let timeout_ms = exporter_setting(variable, "TIMEOUT").and_then(|ms| ms.parse().ok());
+    let timeout =
+        timeout_ms.map_or(opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT, std::time::Duration::from_millis);
+    // A blocking client must not be created on a thread of the runtime.
+    let build = move || reqwest::blocking::Client::builder().timeout(timeout).tls_certs_only([]).build();
+    std::thread::spawn(build).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// Returns the attributes in a string such as `team=a%20b,zone=1`. The library would leave the escapes in them.
 #[cfg(feature = "otel")]
 fn attributes(text: &str) -> impl Iterator<Item = opentelemetry::KeyValue> {
@@ -139,6 +162,14 @@ mod tests {
         for all in ["", "OTEL_EXPORTER_OTLP_ENDPOINT=x OTEL_TRACES_EXPORTER=none"] {
             assert!(!is_wanted(of(all)), "{all}");
         }
+    }
+
+    #[cfg(feature = "otel")]
+    #[test]
+    fn only_a_collector_with_https_needs_root_certificates() {
+        let both = "OTEL_EXPORTER_OTLP_ENDPOINT=http://a OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=https://b";
+        let found = ["", "OTEL_EXPORTER_OTLP_ENDPOINT=HTTP://a", both].map(|all| uses_plain_http(of(all)));
+        assert_eq!(found, [true, true, false]);
     }
 
     #[cfg(feature = "otel")]
