@@ -1,272 +1,408 @@
-# Tests of the alerts: promtool test rules tenure-alerts-test.yml
+# Incidents, and the alerts that they raise: promtool test rules tenure-alerts-test.yml
 rule_files:
   - tenure-alerts.yml
 
 evaluation_interval: 1m
 
 tests:
-  - name: a healthy cluster raises no alert
+  - name: an upgrade with three reboots in a row, and two more rounds of restarts, raise nothing
     interval: 1m
     input_series:
       - series: 'up{job="tenure", cluster="photos", instance="a"}'
-        values: "1x60"
-      - series: 'tenure_has_master{cluster="photos", instance="a"}'
-        values: "1x60"
-      - series: 'tenure_invariant_violations_total{cluster="photos", instance="a", rule="one-master"}'
-        values: "0x60"
-      - series: 'tenure_elections_won_total{cluster="photos", instance="a"}'
-        values: "0x40 1 2x19"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="0.1"}'
-        values: "0+995x60"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="0.25"}'
-        values: "0+1000x60"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="+Inf"}'
-        values: "0+1000x60"
-      - series: 'tenure_unchecked{cluster="photos", instance="a"}'
-        values: "0x60"
-      # This node is cut off from the others.
-      - series: 'tenure_has_master{cluster="photos", instance="c"}'
-        values: "0x60"
-      - series: 'tenure_unchecked{cluster="photos", instance="c"}'
-        values: "1x60"
-      - series: 'tenure_problems{cluster="photos", instance="c", code="voter-down", severity="critical"}'
-        values: "2x60"
-      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="done"}'
-        values: "0+10x60"
-      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="failed"}'
-        values: "0+9x60"
-      - series: 'tenure_actor_dead_letters{cluster="photos", instance="a", kind="busy"}'
-        values: "0x60"
-      - series: 'tenure_actor_waiting_messages{cluster="photos", instance="a", kind="busy"}'
-        values: "9x60"
-      - series: 'tenure_actor_hosts{cluster="photos", instance="a", kind="busy"}'
-        values: "3x60"
-      - series: 'tenure_actor_waiting_messages{cluster="photos", instance="a", kind="retired"}'
-        values: "0x60"
-      - series: 'tenure_actor_hosts{cluster="photos", instance="a", kind="retired"}'
-        values: "0x60"
+        values: 1x4 0x2 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x4 stale _x2 1x60
+      - series: 'process_start_time_seconds{job="tenure", cluster="photos", instance="a"}'
+        values: 1x4 stale _x2 2x15 3x15 4x30
+      - series: 'up{job="tenure", cluster="photos", instance="b"}'
+        values: 1x7 0x2 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="b"}'
+        values: 1x7 stale _x2 1x60
+      - series: 'process_start_time_seconds{job="tenure", cluster="photos", instance="b"}'
+        values: 1x7 stale _x2 2x15 3x15 4x30
+      - series: 'up{job="tenure", cluster="photos", instance="c"}'
+        values: 1x10 0x2 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="c"}'
+        values: 1x10 stale _x2 1x60
+      - series: 'process_start_time_seconds{job="tenure", cluster="photos", instance="c"}'
+        values: 1x10 stale _x2 2x15 3x15 4x30
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="critical", owner="cluster"}'
+        values: _x8 1x5 stale
+      - series: 'tenure_problems{cluster="photos", instance="c", code="margin", severity="critical", owner="cluster"}'
+        values: _x5 1x5 stale
+      - series: 'tenure_problems{cluster="photos", instance="a", code="voter-down", severity="warning", owner="cluster"}'
+        values: _x8 1x5 stale
+      - series: 'tenure_archive_missing_files{cluster="photos", instance="c"}'
+        values: 0x13 200-10x20 0x30
     promql_expr_test:
-      - expr: count(ALERTS) or vector(0)
-        eval_time: 50m
-        exp_samples:
-          - labels: "{}"
-            value: 0
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
+        exp_samples: []
 
-  - name: faults of the archive raise their alerts, but a node that catches up does not
+  - name: a spare node replaces a dead voter without a page
     interval: 1m
     input_series:
-      - series: 'tenure_has_master{cluster="photos", instance="a"}'
-        values: "1x180"
-      - series: 'tenure_problems{cluster="photos", instance="a", code="archive-stalled", severity="warning"}'
-        values: "1x180"
-      - series: 'tenure_archive_failing{cluster="photos", instance="a"}'
-        values: "1x180"
-      - series: 'tenure_archive_missing_files{cluster="photos", instance="a"}'
-        values: "4x180"
-      - series: 'tenure_archive_lost_files{cluster="photos", instance="a"}'
-        values: "1x180"
-      - series: 'tenure_archive_failing{cluster="photos", instance="b"}'
-        values: "0x180"
-      - series: 'tenure_archive_missing_files{cluster="photos", instance="b"}'
-        values: "0x139 200-10x20 0x20"
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'up{job="tenure", cluster="photos", instance="b"}'
+        values: 1x4 0x55
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="critical", owner="cluster"}'
+        values: _x5 1x6 stale
+      - series: 'tenure_problems{cluster="photos", instance="a", code="voter-down", severity="warning", owner="cluster"}'
+        values: _x5 1x6 stale
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 150m
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
         exp_samples:
-          - labels: '{alertname="TenureArchiveStalled"}'
-            value: 1
-          - labels: '{alertname="TenureArchiveFails"}'
-            value: 1
-          - labels: '{alertname="TenureArchiveIncomplete"}'
-            value: 1
-          - labels: '{alertname="TenureArchiveLost"}'
-            value: 1
+          - { labels: '{alertname="TenureNodeDown", severity="warning"}', value: 1 }
 
-  - name: lasting faults of disks, links and logs raise their alerts, but one dropped connection does not
+  - name: two voters are lost, and then the last one
     interval: 1m
     input_series:
-      - series: 'tenure_has_master{cluster="photos", instance="a"}'
-        values: "1x180"
-      - series: 'tenure_problems{cluster="photos", instance="a", code="slow-disk", severity="warning"}'
-        values: "1x180"
-      - series: 'tenure_problems{cluster="photos", instance="a", code="cut-off", severity="warning"}'
-        values: "1x180"
-      - series: 'tenure_problems{cluster="photos", instance="a", code="failing-link", severity="warning"}'
-        values: "_x149 1 stale"
-      - series: 'tenure_log_lines_dropped_total{cluster="photos", instance="a"}'
-        values: "0x180"
-      - series: 'tenure_audit_lines_dropped_total{cluster="photos", instance="a"}'
-        values: "0+1x180"
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x5 0x40
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x5 stale
+      - series: 'up{job="tenure", cluster="photos", instance="b"}'
+        values: 1x5 0x40
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="b"}'
+        values: 1x5 stale
+      - series: 'up{job="tenure", cluster="photos", instance="c"}'
+        values: 1x9 0x36
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="c"}'
+        values: 1x5 0x3 stale
+      - series: 'tenure_problems{cluster="photos", instance="c", code="no-master", severity="critical", owner="cluster"}'
+        values: _x6 1x3 stale
     promql_expr_test:
-      - expr: count by (alertname, code) (ALERTS{alertstate="firing"})
-        eval_time: 152m
+      - expr: &firing count by (alertname, severity, code, prefix) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
         exp_samples:
-          - labels: '{alertname="TenureNodeSlow", code="slow-disk"}'
-            value: 1
-          - labels: '{alertname="TenureNetworkFault", code="cut-off"}'
-            value: 1
-          - labels: '{alertname="TenureLogLinesDropped"}'
-            value: 1
+          - { labels: '{alertname="TenureNoMaster", severity="critical"}', value: 1 }
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TenureNoMaster", severity="critical"}', value: 1 }
 
-  - name: schedules, hooks and lasting warnings raise their alerts
+  - name: after a restore, the cluster refuses the token of Prometheus
     interval: 1m
     input_series:
-      - series: 'tenure_has_master{cluster="photos", instance="a"}'
-        values: "1x480"
-      - series: 'tenure_schedule_failures{cluster="photos", instance="a", schedule="nightly"}'
-        values: "1x60 0x420"
-      # This node is cut off, and misses the success.
-      - series: 'tenure_has_master{cluster="photos", instance="b"}'
-        values: "0x480"
-      - series: 'tenure_schedule_failures{cluster="photos", instance="b", schedule="nightly"}'
-        values: "1x480"
-      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="hangs"}'
-        values: "0x480"
-      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="hangs"}'
-        values: "60x480"
-      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="weekly"}'
-        values: "60x480"
-      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="weekly"}'
-        values: "0x480"
-      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="frequent"}'
-        values: "0+60x480"
-      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="frequent"}'
-        values: "1+60x480"
-      - series: 'tenure_problems{cluster="photos", instance="a", code="failed-hook", severity="warning"}'
-        values: "1x200"
-      - series: 'tenure_problems{cluster="photos", instance="a", code="paused", severity="warning"}'
-        values: "1x200"
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 0x10
+      - series: 'up{job="tenure", cluster="photos", instance="b"}'
+        values: 0x10
+      - series: 'up{job="tenure", cluster="photos", instance="c"}'
+        values: 0x10
     promql_expr_test:
-      - expr: count by (alertname, schedule, code) (ALERTS{alertstate="firing"})
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="TenureNoMaster", severity="critical"}', value: 1 }
+
+  - name: Prometheus has lost all its targets
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x5 stale
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x5 stale
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="TenureNoMaster", severity="critical"}', value: 1 }
+
+  - name: a restored cluster runs on one voter, beside a node of the old cluster
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'up{job="tenure", cluster="photos", instance="b"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="b"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="critical", owner="cluster"}'
+        values: 1x60
+      - series: 'up{job="tenure", cluster="photos", instance="c"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="c"}'
+        values: 0x60
+      - series: 'tenure_problems{cluster="photos", instance="c", code="no-master", severity="critical", owner="cluster"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="c", code="voter-down", severity="warning", owner="cluster"}'
+        values: 2x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
         eval_time: 10m
         exp_samples:
-          - labels: '{alertname="TenureScheduleFails", schedule="nightly"}'
-            value: 1
-          - labels: '{alertname="TenureHookFailed"}'
-            value: 1
-      - expr: count by (alertname, schedule, code) (ALERTS{alertstate="firing"})
-        eval_time: 3h
+          - { labels: '{alertname="TenureNoMargin", severity="critical"}', value: 1 }
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
         exp_samples:
-          - labels: '{alertname="TenureHookFailed"}'
-            value: 1
-          - labels: '{alertname="TenureNeedsAttention", code="paused"}'
-            value: 1
-      - expr: count by (alertname, schedule, code) (ALERTS{alertstate="firing"})
-        eval_time: 8h
-        exp_samples:
-          - labels: '{alertname="TenureScheduleOverdue", schedule="hangs"}'
-            value: 1
+          - { labels: '{alertname="TenureNoMargin", severity="critical"}', value: 1 }
+          - { labels: '{alertname="TenureNodeDown", severity="warning"}', value: 1 }
 
-  - name: every problem raises its alert
+  - name: a dead voter is removed without a replacement
     interval: 1m
     input_series:
       - series: 'up{job="tenure", cluster="photos", instance="a"}'
-        values: "0x60"
-      - series: 'tenure_has_master{cluster="photos", instance="b"}'
-        values: "0x60"
-      - series: 'tenure_invariant_violations_total{cluster="photos", instance="b", rule="one-master"}'
-        values: "0 1x59"
-      - series: 'tenure_elections_won_total{cluster="photos", instance="b"}'
-        values: "0+1x60"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="0.1"}'
-        values: "0+98x60"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="0.25"}'
-        values: "0+100x60"
-      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="+Inf"}'
-        values: "0+100x60"
-      - series: 'tenure_has_master{cluster="mail", instance="c"}'
-        values: "1x60"
-      - series: 'tenure_unchecked{cluster="mail", instance="c"}'
-        values: "1x60"
-      - series: 'tenure_problems{cluster="mail", instance="c", code="backlog", severity="warning"}'
-        values: "1x60"
-      - series: 'tenure_problems{cluster="mail", instance="c", code="quota", severity="critical"}'
-        values: "1x60"
-      - series: 'tenure_problems{cluster="mail", instance="c", code="disk", severity="warning"}'
-        values: "1x60"
-      - series: 'tenure_problems{cluster="mail", instance="c", code="certificate", severity="warning"}'
-        values: "1x60"
-      - series: 'tenure_problems{cluster="mail", instance="c", code="capacity", severity="warning"}'
-        values: "1x60"
-      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="done"}'
-        values: "0+9x60"
-      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="failed"}'
-        values: "0+5x60"
-      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="lost"}'
-        values: "0+5x60"
-      - series: 'tenure_actor_dead_letters{cluster="photos", instance="b", kind="account"}'
-        values: "0 1x59"
-      - series: 'tenure_actor_waiting_messages{cluster="photos", instance="b", kind="account"}'
-        values: "9x60"
-      - series: 'tenure_actor_hosts{cluster="photos", instance="b", kind="account"}'
-        values: "0x60"
-      - series: 'tenure_singleton_waiting_messages{cluster="photos", instance="b", singleton="planner"}'
-        values: "1x60"
-      - series: 'tenure_singleton_hosts{cluster="photos", instance="b", singleton="planner"}'
-        values: "0x60"
-      - series: 'tenure_shards_revoked{cluster="photos", instance="a", set="feeds"}'
-        values: "2x60"
-      - series: 'tenure_history_failing{cluster="photos", instance="a"}'
-        values: "1x60"
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="critical", owner="cluster"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="voter-down", severity="warning", owner="cluster"}'
+        values: 1x11 stale
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: *firing
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="TenureNoMargin", severity="critical"}', value: 1 }
+
+  - name: the link between the followers is broken
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="critical", owner="cluster"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="failing-link", severity="warning", owner="cluster"}'
+        values: 2x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TenureNoMargin", severity="critical"}', value: 1 }
+          - { labels: '{alertname="TenureNeedsAttention", severity="warning", code="failing-link"}', value: 1 }
+
+  - name: one of five voters is down, which can wait
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="warning", owner="cluster"}'
+        values: 1x60
+    promql_expr_test:
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="TenureNeedsAttention", severity="warning", code="margin"}', value: 1 }
+
+  - name: a voter is killed again and again for six minutes, and is up at every scrape
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'process_start_time_seconds{job="tenure", cluster="photos", instance="a"}'
+        values: 0+60x6 360x54
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TenureCrashLoop", severity="critical"}', value: 1 }
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []
+
+  - name: a voter runs out of memory every ten minutes
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'process_start_time_seconds{job="tenure", cluster="photos", instance="a"}'
+        values: 0x9 1x9 2x9 3x9 4x9 5x9
+    promql_expr_test:
+      - expr: *firing
         eval_time: 50m
         exp_samples:
-          - labels: '{alertname="TenureInvariantBroken"}'
-            value: 1
-          - labels: '{alertname="TenureNoMaster"}'
-            value: 1
-          - labels: '{alertname="TenureNodeDown"}'
-            value: 1
-          - labels: '{alertname="TenureElections"}'
-            value: 1
-          - labels: '{alertname="TenureSlowDisk"}'
-            value: 1
-          - labels: '{alertname="TenureHistoryFails"}'
-            value: 1
-          - labels: '{alertname="TenureBacklogFull"}'
-            value: 1
-          - labels: '{alertname="TenureQuotaFull"}'
-            value: 1
-          - labels: '{alertname="TenureTasksFail"}'
-            value: 1
-          - labels: '{alertname="TenureDeadLetters"}'
-            value: 1
-          - labels: '{alertname="TenureShardsStuck"}'
-            value: 1
-          - labels: '{alertname="TenureMessagesWithoutHost"}'
-            value: 2
-          - labels: '{alertname="TenureWorkStopped"}'
-            value: 1
-          - labels: '{alertname="TenureUnchecked"}'
-            value: 1
-          - labels: '{alertname="TenureRunsOut"}'
-            value: 3
-      # The minutes from the first sign of each problem to its alert.
-      - expr: max by (alertname) (count_over_time(ALERTS{alertstate="pending"}[1h]))
+          - { labels: '{alertname="TenureCrashLoop", severity="critical"}', value: 1 }
+
+  - name: a disk fills, and pages before it is full
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x300
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x300
+      - series: 'tenure_disk_bytes{cluster="photos", instance="a"}'
+        values: 1000x300
+      - series: 'tenure_disk_free_bytes{cluster="photos", instance="a"}'
+        values: 300-1x300
+      - series: 'tenure_problems{cluster="photos", instance="a", code="disk", severity="critical", owner="cluster"}'
+        values: _x290 1x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 100m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 120m
+        exp_samples:
+          - { labels: '{alertname="TenureDiskFilling", severity="critical"}', value: 1 }
+      - expr: *firing
+        eval_time: 295m
+        exp_samples:
+          - { labels: '{alertname="TenureDiskFilling", severity="critical"}', value: 1 }
+          - { labels: '{alertname="TenureWorkStopped", severity="critical", code="disk"}', value: 1 }
+
+  - name: a disk that is steady, or that grows with much room left, raises nothing
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_disk_bytes{cluster="photos", instance="a"}'
+        values: 1000x60
+      - series: 'tenure_disk_free_bytes{cluster="photos", instance="a"}'
+        values: 150x60
+      - series: 'tenure_disk_bytes{cluster="photos", instance="b"}'
+        values: 1000x60
+      - series: 'tenure_disk_free_bytes{cluster="photos", instance="b"}'
+        values: 900-8x60
+    promql_expr_test:
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
+        exp_samples: []
+
+  - name: a mistyped task type and the full quota of a team page no operator
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="no-worker", severity="critical", owner="application", prefix="photos/"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="no-worker", severity="critical", owner="application"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="quota", severity="warning", owner="application", prefix="mail/"}'
+        values: 1x60
+    promql_expr_test:
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="TenureApplicationProblem", severity="warning", code="no-worker", prefix="photos/"}', value: 1 }
+          - { labels: '{alertname="TenureApplicationProblem", severity="warning", code="no-worker"}', value: 1 }
+          - { labels: '{alertname="TenureApplicationProblem", severity="warning", code="quota", prefix="mail/"}', value: 1 }
+
+  - name: the full quota of the cluster, and a certificate in its last day, page
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="quota", severity="critical", owner="cluster"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="certificate", severity="warning", owner="cluster"}'
+        values: 3x29 stale
+      - series: 'tenure_problems{cluster="photos", instance="a", code="certificate", severity="critical", owner="cluster"}'
+        values: _x30 3x30
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TenureWorkStopped", severity="critical", code="quota"}', value: 1 }
+          - { labels: '{alertname="TenureNeedsAttention", severity="warning", code="certificate"}', value: 1 }
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="TenureWorkStopped", severity="critical", code="quota"}', value: 1 }
+          - { labels: '{alertname="TenureWorkStopped", severity="critical", code="certificate"}', value: 1 }
+
+  - name: a revoked token keeps being refused, but one mistake raises nothing
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_http_requests_total{cluster="photos", instance="a", status="401"}'
+        values: 0x4 1x24 1+9x30
+    promql_expr_test:
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[40m]))
+        eval_time: 40m
+        exp_samples: []
+      - expr: *firing
         eval_time: 50m
         exp_samples:
-          - labels: '{alertname="TenureNoMaster"}'
-            value: 1
-          - labels: '{alertname="TenureNodeDown"}'
-            value: 2
-          - labels: '{alertname="TenureSlowDisk"}'
-            value: 10
-          - labels: '{alertname="TenureHistoryFails"}'
-            value: 5
-          - labels: '{alertname="TenureWorkStopped"}'
-            value: 5
-          - labels: '{alertname="TenureUnchecked"}'
-            value: 30
-          - labels: '{alertname="TenureRunsOut"}'
-            value: 5
-          - labels: '{alertname="TenureBacklogFull"}'
-            value: 5
-          - labels: '{alertname="TenureQuotaFull"}'
-            value: 5
-          - labels: '{alertname="TenureTasksFail"}'
-            value: 15
-          - labels: '{alertname="TenureShardsStuck"}'
-            value: 15
-          - labels: '{alertname="TenureMessagesWithoutHost"}'
-            value: 5
+          - { labels: '{alertname="TenureTokensRefused", severity="warning"}', value: 1 }
+
+  - name: faults that no problem reports raise their own alerts
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_invariant_violations_total{cluster="photos", instance="a", rule="one-master"}'
+        values: 0 1x59
+      - series: 'tenure_unchecked{cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_history_failing{cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_archive_missing_files{cluster="photos", instance="a"}'
+        values: 4x60
+      - series: 'tenure_audit_lines_dropped_total{cluster="photos", instance="a"}'
+        values: 0+1x60
+      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="done"}'
+        values: 0+9x60
+      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="failed"}'
+        values: 0+5x60
+      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="lost"}'
+        values: 0+5x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{alertname="TenureInvariantBroken", severity="critical"}', value: 1 }
+          - { labels: '{alertname="TenureUnchecked", severity="warning"}', value: 1 }
+          - { labels: '{alertname="TenureHistoryFails", severity="warning"}', value: 1 }
+          - { labels: '{alertname="TenureArchiveIncomplete", severity="warning"}', value: 1 }
+          - { labels: '{alertname="TenureLogLinesDropped", severity="warning"}', value: 1 }
+          - { labels: '{alertname="TenureTasksFail", severity="warning"}', value: 1 }
+
+  - name: only a schedule that stays due is overdue
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x480
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x480
+      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="hangs"}'
+        values: 0x480
+      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="hangs"}'
+        values: 60x480
+      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="weekly"}'
+        values: 60x480
+      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="weekly"}'
+        values: 0x480
+      - series: 'tenure_schedule_last_success_seconds{cluster="photos", instance="a", schedule="frequent"}'
+        values: 0+60x480
+      - series: 'tenure_schedule_last_due_seconds{cluster="photos", instance="a", schedule="frequent"}'
+        values: 1+60x480
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8h
+        exp_samples:
+          - { labels: '{alertname="TenureScheduleOverdue", severity="warning"}', value: 1 }
