@@ -4,6 +4,8 @@ mod crowds;
 mod deployments;
 mod durable;
 #[cfg(feature = "ractor-0-16")]
+mod full_stop;
+#[cfg(feature = "ractor-0-16")]
 mod hanging_singletons;
 mod hosts;
 #[cfg(feature = "ractor-0-16")]
@@ -16,6 +18,8 @@ mod sharded;
 mod shards;
 #[cfg(feature = "ractor-0-16")]
 mod singleton;
+#[cfg(feature = "ractor-0-16")]
+mod singleton_callers;
 
 use std::time::Duration;
 

@@ -285,17 +285,19 @@ impl Actor for Journal {
 }
 
 #[test]
-fn post_stop_gets_its_drain_time_when_all_nodes_stop_together() {
-    assert!(is_flushed_when_all_stop(3, 0..3));
+fn post_stop_gets_its_drain_time_when_the_other_voters_have_none() {
+    assert!(is_flushed_when_all_stop(3));
 }
 
 #[test]
-fn post_stop_gets_its_drain_time_on_a_non_voter_when_all_nodes_stop_together() {
-    assert!(is_flushed_when_all_stop(4, 3..4));
+fn post_stop_gets_its_drain_time_on_a_non_voter_when_the_voters_have_none() {
+    assert!(is_flushed_when_all_stop(4));
 }
 
-/// Returns true if `post_stop` finishes. The first three nodes are the voters, and `hosts` offer the singleton.
-fn is_flushed_when_all_stop(nodes: usize, hosts: std::ops::Range<usize>) -> bool {
+/// Returns true if `post_stop` finishes. The first three nodes are the voters. The last node runs the singleton, and
+/// only that node has a drain time, so the quorum ends first.
+fn is_flushed_when_all_stop(nodes: usize) -> bool {
+    let host = nodes - 1;
     let (_turn, home) = (crate::support::Turn::take(), tempfile::tempdir().unwrap());
     let ports = harness::reserve_ports(4).unwrap();
     let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
@@ -304,7 +306,7 @@ fn is_flushed_when_all_stop(nodes: usize, hosts: std::ops::Range<usize>) -> bool
         let (is_flushed, address) = (is_flushed.clone(), &addresses[index]);
         let mut node =
             Node::builder("journal").data_dir(home.path().join(address)).listen(address).join(&addresses[..3]);
-        if hosts.contains(&index) {
+        if index == host {
             node = node.singleton_with("journal", move |cx| (Journal(is_flushed.clone()), cx.client().clone()));
         }
         node.start()
@@ -317,7 +319,8 @@ fn is_flushed_when_all_stop(nodes: usize, hosts: std::ops::Range<usize>) -> bool
         assert!(matches!(dropped, Err(Error::Actor(_))), "{dropped:?}");
         let voters = |node: &Node| node.members().snapshot().iter().filter(|it| it.part == Part::Voter).count();
         until(async || nodes.iter().all(|node| voters(node) == 3)).await;
-        future::join_all(nodes.into_iter().map(|node| node.shutdown(LONG))).await;
+        let drain = |index| if index == host { LONG } else { Duration::ZERO };
+        future::join_all(nodes.into_iter().enumerate().map(|(index, node)| node.shutdown(drain(index)))).await;
     });
     *is_flushed.lock()
 }
