@@ -64,6 +64,23 @@ fn a_node_that_requires_tokens_gives_the_first_one_through_its_socket() {
 }
 
 #[test]
+fn a_node_with_a_new_disk_says_what_it_waits_for_and_doubts_no_token() {
+    let mut cluster = TestCluster::start();
+    let (context, node) = (cluster.processes.folder().to_owned(), cluster.processes.http(0).to_string());
+    let file = context.join("team.token");
+    create(&cluster, &["team", "--role=submitter", "--node", &node], &context, &file);
+    cluster.processes.kill_all();
+    cluster.processes.wipe(0).expect("the directory can be removed");
+    cluster.processes.restart(0).expect("the node starts");
+    let put = ["kv", "put", "a", "1", "--node", &node, "--token-file", text(&file), "--timeout=5s"];
+    cluster.until("the node names the missing nodes", || {
+        let error = err(&tenure(&put, &context));
+        assert!(!error.contains("revoked"), "{error}");
+        error.contains("no answer yet from")
+    });
+}
+
+#[test]
 fn a_client_needs_the_authority_of_the_secret() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let context = folder.path();

@@ -33,6 +33,7 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use parking_lot::Mutex;
+use protocol::ClusterId;
 use protocol::access::Access;
 use protocol::state::bounds::MAX_TOKENS;
 use protocol::state::{TokenHash, TokenView};
@@ -215,6 +216,8 @@ impl KnownTokens {
             Ok(None) if skips_cluster && self.has_master().await => {
                 return Ok(self.remember(hash, self.read_token(self.node.client(), hash).await?, begun));
             }
+            // A node that is waiting to join, for example with a new disk, has no data that could lack the token.
+            Ok(None) if self.node.status().await.is_some_and(|status| status.cluster == ClusterId::NONE) => None,
             Ok(None) => return Ok(TokenVerdict::NotInOwnData(error)),
             // Even the stale read has failed. A node without the log has no data of its own, and may reach no node that
             // has.
