@@ -22,16 +22,14 @@ async fn wrong_deposits(program: &Path, bug: &str, chaos: Chaos) -> anyhow::Resu
     let mut cluster = builder.env("BUG", bug).start().await?;
     let copies = [0, 1, 2].map(|node| cluster.address(node, "PORT"));
 
-    let mut accepted = Vec::new();
     let workload = async |number: u64| {
-        if deposit(copies[number as usize % 3], number).await {
-            accepted.push(number);
-        }
-        sleep(Duration::from_millis(20)).await;
+        sleep(Duration::from_millis(100)).await;
+        deposit(copies[number as usize % 3], number).await.then_some(number)
     };
-    cluster.run(chaos, workload).await?;
+    let outcomes = cluster.run_concurrently(chaos, 5, workload).await?;
 
     let booked = read_accounts(&cluster, database.path()).await?;
+    let mut accepted = Vec::from_iter(outcomes.into_iter().flatten());
     assert!(!accepted.is_empty());
     accepted.retain(|number| booked.iter().filter(|other| *other == number).count() != 1);
     Ok(accepted)
@@ -98,10 +96,10 @@ fn the_service_without_bugs_outlasts_every_fault() {
     assert_eq!(runtime().block_on(wrong_deposits(&example("deposits"), "", chaos)).unwrap(), [0_u64; 0]);
 }
 
-/// This test must not run beside others. The workload makes one call at a time, so on a busy machine it keeps so few
-/// deposits in progress that a pause often meets none between its read and its write.
+/// This test must not run beside others. On a busy machine, so few deposits are in progress that a pause often meets
+/// none between its read and its write.
 #[test]
-#[ignore = "it takes 45 minutes, and needs an idle machine: run `.ci/run chaos`"]
+#[ignore = "it takes an hour, and needs an idle machine: run `.ci/run chaos`"]
 fn the_default_schedule_finds_each_bug_for_nine_of_ten_seeds_and_blames_no_correct_service() {
     let (program, first) = (example("deposits"), number_from("TENURE_CI_SEED", 0));
     // Five clusters at a time keep two CPUs busy, so the bug that needs a pause gets fewer.

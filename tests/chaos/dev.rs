@@ -98,8 +98,9 @@ fn copies_of_a_command_share_the_faults_of_their_nodes_and_decide_the_exit_code(
         let words = ["dev", "--chaos", faults, "--duration", "1s", "--", "sh", "-c", script];
         command(&words, home.path()).current_dir(home.path()).env("TMPDIR", home.path()).output().unwrap()
     };
-    // `tenure elect` exits when it has lost its leadership, and the copy is then restarted.
-    let leader = format!("exec '{BINARY}' elect boss -- sh -c 'echo $TENURE_COPY >>leaders; exec sleep 600'");
+    // `tenure elect` exits when it has lost its leadership, and the copy is then restarted. Its value names no process.
+    let leader =
+        format!("exec '{BINARY}' elect boss --value mine -- sh -c 'echo $TENURE_COPY >>leaders; exec sleep 600'");
     let passed = run("pause", &leader);
     let (notes, leaders) = (err(&passed), std::fs::read_to_string(home.path().join("leaders")).unwrap());
     let first = leaders.lines().next().unwrap();

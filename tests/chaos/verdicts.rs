@@ -103,6 +103,28 @@ fn a_fault_does_not_excuse_an_exit_that_follows_a_panic() {
 }
 
 #[test]
+fn an_excused_failure_is_a_warning_and_an_uncaught_assertion_fails_the_test() {
+    let _turn = Turn::take();
+    let traceback =
+        "echo Exception in thread Thread-1:; echo Traceback \\(most recent call last\\):; echo AssertionError: odd";
+    let program = script(&format!("trap 'echo no quorum; exit 75' USR1; trap '{traceback}' USR2"));
+    runtime().block_on(async {
+        let mut cluster = program.start().await.unwrap();
+        cluster.partition([&[0], &[1, 2]]);
+        end_by(&cluster, 0, Signal::SIGUSR1);
+        cluster.recover().await.unwrap();
+        let warnings = cluster.timeline().take_warnings();
+        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+        assert!(warning.contains("exit status: 75") && warning.contains("\n    no quorum"), "{warning}");
+
+        kill(Pid::from_raw(cluster.pid(1).unwrap().cast_signed()), Signal::SIGUSR2).unwrap();
+        assert!(comes_true(|| std::fs::read_to_string(cluster.log_file(1)).unwrap().contains("AssertionError")));
+        let error = cluster.recover().await.unwrap_err().to_string();
+        assert!(error.contains("n2 has failed an assertion, `AssertionError: odd`"), "{error}");
+    });
+}
+
+#[test]
 fn an_exit_is_excused_on_the_side_without_a_majority_of_the_voters() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -167,7 +189,7 @@ fn a_blocking_workload_does_not_stop_the_schedule_and_learns_its_faults() {
         let mut cluster = script("").nodes(1).start().await.unwrap();
         let (address, timeline, mut during) = (cluster.http_address(0), cluster.timeline(), Vec::new());
         let block = async |number| {
-            during.extend(timeline.faults().iter().any(|fault| fault.ended.is_none()).then_some(number));
+            during.extend(timeline.faults().iter().any(|fault| *fault.calls.end() == u64::MAX).then_some(number));
             let mut stream = TcpStream::connect(address).unwrap();
             stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n").unwrap();
             stream.read_to_end(&mut Vec::new()).unwrap();

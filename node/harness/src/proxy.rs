@@ -5,7 +5,7 @@
 //! `wiring`). It injects the fault by changing the `ProxyState`, which applies to open connections, too.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +17,8 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
+
+use crate::{ReservedPort, reserve_ports};
 
 /// The way in which a proxy treats its connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub enum ProxyState {
     /// Connections are reset at random, mostly before a response. Every other second has few resets, so that a long
     /// transaction reaches its end. Half of the responses to an unencrypted `COMMIT` are lost.
     Resetting,
+    /// Open connections are reset, and new ones are refused.
+    Refusing,
 }
 
 /// A running proxy. Dropping it closes its connections.
@@ -42,6 +46,8 @@ pub(crate) struct Proxy {
     pub(crate) location: String,
     listener: AbortHandle,
     is_used: Arc<AtomicBool>,
+    /// Keeps the port while the proxy refuses connections.
+    _port: ReservedPort,
 }
 
 impl Proxy {
@@ -49,14 +55,16 @@ impl Proxy {
     pub(crate) fn start(target: &str, state: watch::Receiver<ProxyState>) -> io::Result<Self> {
         let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "give HOST:PORT, or a URL with a host and a port");
         let authority = host_and_port(target).ok_or_else(invalid)?;
-        let listener = std::net::TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+        let port = reserve_ports(1)?.remove(0);
+        let listener = std::net::TcpListener::bind(port.address)?;
         listener.set_nonblocking(true)?;
         let mut location = target.to_owned();
-        location.replace_range(authority.clone(), &listener.local_addr()?.to_string());
+        location.replace_range(authority.clone(), &port.address.to_string());
         let _runtime_guard = crate::runtime().enter();
         let is_used = Arc::new(AtomicBool::new(false));
-        let accepting = accept(TcpListener::from_std(listener)?, target[authority].to_owned(), state, is_used.clone());
-        Ok(Self { location, listener: tokio::spawn(accepting).abort_handle(), is_used })
+        let listener = TcpListener::from_std(listener)?;
+        let serving = serve(listener, port.address, target[authority].to_owned(), state, is_used.clone());
+        Ok(Self { location, listener: tokio::spawn(serving).abort_handle(), is_used, _port: port })
     }
 
     /// Returns true if the proxy has ever accepted a connection.
@@ -80,31 +88,61 @@ fn host_and_port(target: &str) -> Option<Range<usize>> {
     (!host.is_empty() && !host.contains(',') && port.parse::<u16>().is_ok()).then_some(start..end)
 }
 
-async fn accept(listener: TcpListener, target: String, state: watch::Receiver<ProxyState>, is_used: Arc<AtomicBool>) {
+/// Accepts connections. While the proxy refuses them, nothing listens at its address.
+async fn serve(
+    mut listener: TcpListener,
+    address: SocketAddr,
+    target: String,
+    mut state: watch::Receiver<ProxyState>,
+    is_used: Arc<AtomicBool>,
+) -> io::Result<()> {
     let (mut connections, proxy_started) = (JoinSet::new(), Instant::now());
     loop {
-        match listener.accept().await {
-            Ok((client, _)) => {
+        let accepted = tokio::select! {
+            biased;
+            refusing = await_state(&mut state, |state| state == ProxyState::Refusing) => refusing.map(|_| None)?,
+            accepted = listener.accept() => Some(accepted),
+        };
+        match accepted {
+            Some(Ok((client, _))) => {
                 is_used.store(true, Ordering::Relaxed);
                 let resets = Resets { proxy_started, is_committing: AtomicBool::new(false) };
                 connections.spawn(relay(client, target.clone(), state.clone(), resets));
             }
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            Some(Err(_)) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            None => {
+                drop(listener);
+                await_state(&mut state, |state| state != ProxyState::Refusing).await?;
+                listener = TcpListener::bind(address).await?;
+            }
         }
         while connections.try_join_next().is_some() {}
     }
 }
 
-async fn relay(mut client: TcpStream, target: String, state: watch::Receiver<ProxyState>, resets: Resets) {
+async fn relay(mut client: TcpStream, target: String, mut state: watch::Receiver<ProxyState>, resets: Resets) {
     let Ok(mut server) = TcpStream::connect(target).await else { return reset(client) };
     let _ = client.set_nodelay(true).and(server.set_nodelay(true));
     let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
     let requests = forward(from_client, to_server, state.clone(), &resets, Direction::Request);
-    let responses = forward(from_server, to_client, state, &resets, Direction::Response);
-    if tokio::try_join!(requests, responses).is_err() {
+    let responses = forward(from_server, to_client, state.clone(), &resets, Direction::Response);
+    let is_broken = tokio::select! {
+        biased;
+        _ = await_state(&mut state, |state| state == ProxyState::Refusing) => true,
+        forwarded = async { tokio::try_join!(requests, responses) } => forwarded.is_err(),
+    };
+    if is_broken {
         reset(client);
         reset(server);
     }
+}
+
+/// Waits until the proxy has a wanted state, and returns it. Fails if the test has dropped its cluster.
+async fn await_state(
+    state: &mut watch::Receiver<ProxyState>,
+    is_wanted: fn(ProxyState) -> bool,
+) -> io::Result<ProxyState> {
+    state.wait_for(|state| is_wanted(*state)).await.map(|state| *state).map_err(io::Error::other)
 }
 
 /// Copies one direction of a connection until it ends. An error resets the connection.
@@ -118,8 +156,7 @@ async fn forward(
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let len = from.read(&mut buffer).await?;
-        let state = *state.wait_for(|state| *state != ProxyState::Stalled).await.map_err(io::Error::other)?;
-        match state {
+        match await_state(&mut state, |state| state != ProxyState::Stalled).await? {
             _ if len == 0 => return to.shutdown().await,
             ProxyState::Delayed(delay) => tokio::time::sleep(delay).await,
             ProxyState::Resetting if resets.is_due(direction, &buffer[..len]) => {
@@ -230,6 +267,25 @@ mod tests {
         let mut request = String::new();
         server.read_to_string(&mut request).await.unwrap();
         assert_eq!(request, "late");
+    }
+
+    #[tokio::test]
+    async fn a_refusing_proxy_resets_its_connections_and_accepts_new_ones_only_afterwards() {
+        let (proxy, state, mut client, _server) = connected(ProxyState::Open).await;
+        let until_connecting_gives = async |error: Option<io::ErrorKind>| {
+            for _ in 0..6_000 {
+                if TcpStream::connect(&proxy.location).await.err().map(|error| error.kind()) == error {
+                    return;
+                }
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+            panic!("no connection has ended with {error:?}");
+        };
+        state.send_replace(ProxyState::Refusing);
+        assert_eq!(client.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+        until_connecting_gives(Some(io::ErrorKind::ConnectionRefused)).await;
+        state.send_replace(ProxyState::Open);
+        until_connecting_gives(None).await;
     }
 
     #[tokio::test]

@@ -29,6 +29,7 @@ mod portable;
 mod sample;
 pub mod segment_size;
 mod session;
+pub mod switches;
 
 use std::collections::BTreeSet;
 use std::fs::File;

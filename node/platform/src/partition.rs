@@ -73,7 +73,7 @@ impl PartitionGate {
     }
 }
 
-static DIRECTORY: LazyLock<Option<PathBuf>> =
+pub(crate) static DIRECTORY: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from));
 
 /// The interval at which a closed gate looks for the end of the partition.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use actors::{ClientHandle, KeptSession, NodeRuntime, StatusReader};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use platform::switches::Switches;
 use protocol::client::CallWork;
 use protocol::effects::Part;
 use protocol::state::UploadHash;
@@ -24,6 +25,7 @@ use sdk::handler::task_error::TaskError;
 use sdk::os::process_watch::{Look, WatchClient};
 
 use super::node_internals::TIMEOUT;
+use super::test_faults;
 use crate::files::{self, Files};
 
 /// Client backend that passes calls to the client state machine of this node.
@@ -40,6 +42,8 @@ pub(crate) struct LocalBackend {
     watch_client: Option<WatchClient>,
     /// The node's access to the files of tasks. It is empty until `reading` is called, and after the node has stopped.
     files: Weak<Files>,
+    /// The switches of a chaos test, if the node belongs to one.
+    switches: Option<Switches>,
 }
 
 impl LocalBackend {
@@ -52,7 +56,13 @@ impl LocalBackend {
             status_reader: node_runtime.probe(),
             watch_client: None,
             files: Weak::new(),
+            switches: Switches::of_this_process(),
         }
+    }
+
+    /// Gives the client switches of its own, for a node that shares its process with the test.
+    pub(crate) fn switched_by(self, switches: Switches) -> Self {
+        Self { switches: Some(switches), ..self }
     }
 
     /// Lets the client read stored outputs and the history of all voters while its node runs.
@@ -87,7 +97,14 @@ impl Backend for LocalBackend {
         if let CallWork::Read(Query::TaskHistory(search), _) = &work {
             return self.search_history(HistorySearch::clone(search), work, timeout).boxed();
         }
-        self.client.call(work, timeout).map(|result| result.map_err(Error::from)).boxed()
+        let (is_write, is_watch) =
+            (matches!(work, CallWork::Write(_)), matches!(work, CallWork::Read(Query::Watch(_), _)));
+        let call = self.client.call(work, timeout).map(|result| result.map_err(Error::from));
+        match &self.switches {
+            Some(switches) if is_write => test_faults::write(switches, call, timeout).boxed(),
+            Some(switches) if is_watch => test_faults::watch(switches, call).boxed(),
+            _ => call.boxed(),
+        }
     }
 
     /// Opens a session that the client actor renews until `end` is called.

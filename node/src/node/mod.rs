@@ -36,6 +36,7 @@ mod directory;
 mod launch;
 mod local;
 mod node_internals;
+mod test_faults;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

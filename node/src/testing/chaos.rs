@@ -4,7 +4,7 @@
 //! That thread owns the cluster until the run ends. The two threads end a run in three steps:
 //!
 //! 1. When the last fault has healed, the schedule sets `is_over`.
-//! 2. The workload finishes its current call, and then drops `end_workload`, for which the schedule waits.
+//! 2. The workload finishes its current calls, and then drops `end_workload`, for which the schedule waits.
 //! 3. The schedule sends its result through `report`, and the test's thread receives it as `verdict`.
 
 use std::sync::Arc;
@@ -13,26 +13,70 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use harness::chaos::{self, Chaos, Target};
+use futures_util::future::join_all;
+use harness::chaos::{self, Chaos, Target, Timeline};
 use sdk::error::StartError;
 use tokio::sync::oneshot;
 
-/// Calls the workload again and again until the last fault has healed, and lets its last call finish. The cluster is
-/// passed to `give_back` when this future ends or is dropped.
-pub(super) async fn run<T: Target + Send + 'static>(
+/// Calls a workload again and again, until the last fault has healed.
+pub(super) struct Caller {
+    timeline: Timeline,
+    is_over: Arc<AtomicBool>,
+}
+
+impl Caller {
+    /// Makes one call at a time.
+    pub(super) async fn repeat(self, mut workload: impl AsyncFnMut(u64)) {
+        while let Some(number) = self.begin_call() {
+            workload(number).await;
+            self.end_call(number).await;
+        }
+    }
+
+    /// Keeps this number of calls in progress, and returns their outcomes in the order of their numbers.
+    pub(super) async fn repeat_concurrently<O>(self, concurrency: usize, workload: impl AsyncFn(u64) -> O) -> Vec<O> {
+        let lanes = Vec::from_iter((0..concurrency).map(|_| self.collect(&workload)));
+        let mut outcomes = Vec::from_iter(join_all(lanes).await.into_iter().flatten());
+        outcomes.sort_by_key(|(number, _)| *number);
+        outcomes.into_iter().map(|(_, outcome)| outcome).collect()
+    }
+
+    /// Makes one call at a time, and returns the outcomes with their numbers.
+    async fn collect<O>(&self, workload: &impl AsyncFn(u64) -> O) -> Vec<(u64, O)> {
+        let mut outcomes = Vec::new();
+        while let Some(number) = self.begin_call() {
+            outcomes.push((number, workload(number).await));
+            self.end_call(number).await;
+        }
+        outcomes
+    }
+
+    fn begin_call(&self) -> Option<u64> {
+        (!self.is_over.load(Ordering::Relaxed)).then(|| self.timeline.begin_call())
+    }
+
+    async fn end_call(&self, number: u64) {
+        self.timeline.end_call(number);
+        // A workload that fails without waiting must not starve the other tasks of the test.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Injects the faults while `work` calls the workload, and returns its result. The cluster is passed to `give_back`
+/// when this future ends or is dropped.
+pub(super) async fn run<T: Target + Send + 'static, F: Future>(
     mut cluster: T,
     give_back: impl FnOnce(T),
     chaos: Chaos,
-    mut workload: impl AsyncFnMut(u64),
-) -> Result<(), StartError> {
+    work: impl FnOnce(Caller) -> F,
+) -> Result<F::Output, StartError> {
     let (timeline, is_over) = (cluster.timeline().clone(), Arc::new(AtomicBool::new(false)));
     let (report, mut verdict) = oneshot::channel();
     // Dropping `cancel` stops the thread.
     let (cancel, cancelled) = oneshot::channel();
     let (end_workload, workload_ended) = oneshot::channel::<()>();
     let is_over_flag = is_over.clone();
-    // The timeline is the log of the faults. It is told which call of the workload is running.
-    timeline.set_call(0);
+    timeline.begin_workload();
 
     let thread = std::thread::spawn(move || {
         harness::runtime().block_on(async {
@@ -47,21 +91,21 @@ pub(super) async fn run<T: Target + Send + 'static>(
     let _schedule = ScheduleThread(Some((thread, cancel, give_back)));
 
     let work = async {
-        for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-            timeline.set_call(number);
-            workload(number).await;
-            // A workload that fails without waiting must not starve the other tasks of the test.
-            tokio::task::yield_now().await;
-        }
+        let outcome = work(Caller { timeline, is_over }).await;
         drop(end_workload);
+        outcome
     };
     // The verdict comes first only if the schedule has failed, or has given up waiting for the workload.
-    let verdict = tokio::select! {
-        verdict = &mut verdict => verdict,
-        () = work => verdict.await,
+    let (verdict, outcome) = tokio::select! {
+        verdict = &mut verdict => (verdict, None),
+        outcome = work => (verdict.await, Some(outcome)),
     };
-    // There is no verdict only if the thread has panicked, and joining it passes the panic on.
-    verdict.unwrap_or(Ok(())).map_err(StartError::new)
+    match (verdict, outcome) {
+        (Ok(Ok(())), Some(outcome)) => Ok(outcome),
+        (Ok(Err(error)), _) => Err(StartError::new(error)),
+        // The guard joins the thread, and passes its panic on.
+        _ => Err(StartError::new(Diagnostic::new(Code::Fatal, "the schedule has panicked"))),
+    }
 }
 
 /// Injects the faults, and waits for the last call of the workload.

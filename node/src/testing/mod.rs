@@ -14,7 +14,7 @@ mod in_process;
 mod processes;
 
 pub use harness::ProxyState;
-pub use harness::chaos::{Chaos, Fault, InjectedFault, Timeline};
+pub use harness::chaos::{Chaos, Fault, InjectedFault, Situation, Timeline};
 
 pub use self::in_process::{Builder, History, NodeSettings, TestCluster, TestNode};
 pub use self::processes::{ProcessBuilder, ProcessCluster};

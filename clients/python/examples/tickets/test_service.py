@@ -2,6 +2,7 @@
 
 import sqlite3
 import sys
+import threading
 import time
 from contextlib import closing, suppress
 from http.client import HTTPException
@@ -15,17 +16,18 @@ def test_the_service_keeps_its_promises(tmp_path, monkeypatch):
     monkeypatch.setenv("DATABASE", str(tmp_path / "db"))
     program = [sys.executable, Path(__file__).with_name("service.py")]
     with tenure.testing.cluster(nodes=3, program=program, ports=["PORT"]) as cluster:
-        orders, stale_prices = [], []
+        orders, stale_prices, pricing = [], [], threading.Lock()
 
-        def workload(number):
-            time.sleep(0.1)
+        def workload(number: int) -> None:
+            time.sleep(0.4)
             with suppress(tenure.TenureError, OSError, HTTPException):
                 orders.append(cluster.submit("charge", number))
-                cluster.kv.put("price", str(number))
+                with pricing:  # the price only rises
+                    cluster.kv.put("price", str(price := len(orders)))
                 with urlopen(f"http://{cluster.address(number % 3, 'PORT')}", timeout=1) as response:
-                    stale_prices.extend(price for price in map(int, response) if price < number)
+                    stale_prices.extend(shown for shown in map(int, response) if shown < price)
 
-        cluster.faults.run(workload, duration=30)
+        cluster.faults.run(workload, concurrency=4)
         assert {order.result(timeout=60) for order in orders} == {None}
         assert stale_prices == []
         with closing(sqlite3.connect(tmp_path / "db")) as database:

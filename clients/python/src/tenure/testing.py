@@ -69,7 +69,7 @@ def cluster(
     ``program`` is the command of a service. One copy runs beside each node, reaches only that node, and shares its
     faults. Each copy gets a free port in every environment variable of ``ports``; see :meth:`Cluster.address`.
     ``proxies`` maps environment variables to ``HOST:PORT`` or a URL, such as a database URL. Each copy gets the address
-    of its own proxy there, which :meth:`Faults.run` stalls, delays and resets.
+    of its own proxy there, which :meth:`Faults.run` stalls, delays, resets and refuses.
     """
     functions = functions_in(tasks)
     if workers is not None and workers < 0:

@@ -7,20 +7,22 @@ import os
 import re
 import shutil
 import socket
-import sqlite3
 import sys
 import tempfile
+import threading
 import time
 import unittest
-from contextlib import closing, redirect_stderr, suppress
+from contextlib import redirect_stderr, suppress
 from pathlib import Path
 from unittest import mock
+
+from waiting import until
 
 import tenure
 from tenure import testing
 from tenure._testing import chaos
 
-SERVICE = Path(__file__).parents[2] / "examples/tickets/service.py"
+from . import everything
 
 #: Answers each connection with the name of its copy and the address of its database.
 GREETER = """
@@ -32,6 +34,14 @@ while True:
             connection.sendall(f"{os.environ['TENURE_COPY']} {os.environ['DATABASE']}".encode())
         except OSError:
             pass
+"""
+
+#: Waits for a byte at its port. A test appends the statement that follows.
+WAITER = """
+import os, socket
+server = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
+while not server.accept()[0].recv(1):
+    pass
 """
 
 
@@ -47,9 +57,10 @@ class Programs(unittest.TestCase):
         program = [sys.executable, "-c", GREETER]
         with testing.cluster(nodes=3, program=program, ports=["PORT"], proxies=database) as cluster:
             assert re.fullmatch(r"n2 postgres://shop@127.0.0.1:\d+/orders", greeting(cluster.address(1, "PORT")))
-            failed = []
+            began, failed = [], []
 
             def workload(number: int) -> None:
+                began.append(time.time())
                 try:
                     assert all(greeting(cluster.address(node, "PORT")) for node in range(3))
                 except (OSError, AssertionError):
@@ -59,7 +70,50 @@ class Programs(unittest.TestCase):
             faults = cluster.faults.run(workload, duration=0, seed=1, faults=["kill", "slow"])
             assert sorted(fault.fault for fault in faults) == ["kill", "slow"]
             [crash] = [fault for fault in faults if fault.is_crash]
-            assert failed and all(number in crash.calls for number in failed), (failed, crash)
+            assert failed and all(crash.calls[0] <= number and began[number] < crash.ended for number in failed)
+            assert crash.calls[-1] in failed, "the restarted copy has served a call of the fault"
+
+    def test_concurrent_calls_get_different_numbers_and_are_counted_in_the_report(self) -> None:
+        numbers, together, output = [], threading.Barrier(3), io.StringIO()
+
+        def workload(number: int) -> None:
+            numbers.append(number)
+            if number < 3:
+                together.wait(60)
+            time.sleep(0.01)
+
+        with testing.cluster() as cluster, redirect_stderr(output):
+            [kill] = cluster.faults.run(workload, concurrency=3, duration=0, faults=["kill"])
+        assert sorted(numbers) == list(range(len(numbers)))
+        [count] = re.findall(r"(\d+) calls during: kill n1", output.getvalue())
+        assert 0 < int(count) <= len(kill.calls)
+
+    def test_an_exception_in_any_thread_of_the_workload_fails_the_run(self) -> None:
+        def workload(_: int) -> None:
+            if threading.current_thread() is not threading.main_thread():
+                raise KeyError("sku")
+            time.sleep(0.01)
+
+        with testing.cluster() as cluster, self.assertRaisesRegex(KeyError, "sku"):
+            cluster.faults.run(workload, concurrency=2)
+
+    def test_an_exit_during_a_fault_is_a_warning_unless_an_assertion_has_failed(self) -> None:
+        def end_when_cut_off(statement: str) -> None:
+            program = [sys.executable, "-c", WAITER + statement]
+            with testing.cluster(nodes=3, program=program, ports=["PORT"]) as cluster:
+                cluster.faults.partition([0], [1, 2])
+                with everything.connect(cluster.address(0, "PORT"), 60) as connection:
+                    connection.sendall(b"!")
+                [log] = [log for log in cluster._dev.logs if log.name == "n1-program.log"]
+                until(lambda: re.search("CHAOS .* has (exited|failed)", log.read_text()))
+                cluster.faults.recover()
+
+        with self.assertWarnsRegex(RuntimeWarning, "(?s)n1 has exited because of the fault.*KeyError: 'sku'") as caught:
+            end_when_cut_off("raise KeyError('sku')")
+        assert caught.filename == __file__
+        fails = self.assertRaisesRegex(tenure.TenureError, "(?s)has crashed.*the books do not balance")
+        with tempfile.TemporaryDirectory() as directory, mock.patch.object(tempfile, "tempdir", directory), fails:
+            end_when_cut_off("assert False, 'the books do not balance'")
 
     def test_a_program_that_fails_at_shutdown_fails_the_test_and_its_logs_stay(self) -> None:
         program = ["sh", "-c", "trap 'echo the flush has failed; exit 3' TERM; while :; do sleep 0.1; done"]
@@ -101,9 +155,8 @@ class Programs(unittest.TestCase):
     def test_a_warning_of_the_schedule_reaches_a_test_that_passes(self) -> None:
         # A real fault that is too short for its holder takes more than a minute.
         lines = [
-            b'{"event": "pause n1 for 64.0 s", "is_warning": false}',
-            b'{"event": "it may test no failover", "is_warning": true}',
-            b'{"ok": true, "faults": []}',
+            b'{"event": "pause n1 for 63.5 s", "is_warning": false, "is_report": false}',
+            b'{"ok": true, "faults": [], "situations": [], "warnings": ["it may test no failover"]}',
         ]
         with testing.cluster() as cluster:
             dev = cluster.faults._dev
@@ -124,16 +177,9 @@ class Programs(unittest.TestCase):
         with testing.cluster(program=["sleep", "600"], proxies={"UNUSED": "127.0.0.1:1"}) as cluster, fails:
             cluster.faults.run(lambda _: time.sleep(0.01), duration=0, faults=["proxy-reset"])
 
-    def test_the_first_pause_hits_the_leader_of_the_example(self) -> None:
-        with tempfile.TemporaryDirectory() as directory:
-            database = Path(directory, "db")
-            environment = mock.patch.dict(os.environ, DATABASE=str(database))
-            with environment, testing.cluster(nodes=3, program=[sys.executable, SERVICE], ports=["PORT"]) as cluster:
-                while (leader := cluster.election("tickets").leader()) is None:
-                    time.sleep(0.01)
-                cluster.faults.run(lambda _: time.sleep(0.01), duration=0, faults=["pause"])
-                successor = cluster.election("tickets").leader()
-                assert successor is None or successor.fence > leader.fence
-            with closing(sqlite3.connect(database)) as tickets:
-                count, distinct = tickets.execute("SELECT count(*), count(DISTINCT number) FROM tickets").fetchone()
-            assert count == distinct > 0
+    def test_the_first_pauses_take_the_leadership_round_and_cost_leases_and_changes(self) -> None:
+        with everything.running() as cluster:
+            faults = cluster.faults.run(everything.workload(cluster), concurrency=4, duration=0, faults=["pause"])
+            assert {node for fault in faults for node in fault.nodes} == {0, 1, 2}
+            assert cluster.faults.situations == ["paused-holder", "returning-leader", "lost-lease", "watch-gap"]
+            assert {"resynced", "led-again"} <= everything.experiences(cluster)

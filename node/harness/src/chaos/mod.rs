@@ -5,22 +5,29 @@
 //!
 //! | module | subject |
 //! |---|---|
+//! | `situation` | the situations that the faults are meant to bring about |
 //! | `schedule` | the rounds that follow from a seed |
-//! | `holders` | the nodes at which the long faults aim |
+//! | `holders`, `observer` | the nodes at which the long faults aim |
 //! | `runner` | the loop that carries out the rounds |
+//! | `target` | the operations that it needs from a test cluster |
 //! | `timeline` | the record of the faults, for the test and for the logs |
 
 mod holders;
+mod observer;
 mod runner;
 mod schedule;
+mod situation;
+mod target;
 mod timeline;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub use self::holders::{Grant, Holder, grants};
-pub use self::runner::{Target, run};
+pub use self::holders::{Held, Holder, ProcessId, holders};
+pub use self::runner::run;
 pub use self::schedule::{Round, Schedule};
+pub use self::situation::Situation;
+pub use self::target::Target;
 pub(crate) use self::timeline::LOG_MARK;
 pub use self::timeline::{Event, InjectedFault, Timeline};
 
@@ -42,7 +49,7 @@ pub enum Fault {
     Partition,
     /// A majority of the nodes crashes, and stays down for longer than a session. It needs three nodes.
     KillMajority,
-    /// One node is partitioned from the others, crashes, and restarts while the partition lasts.
+    /// One node is partitioned from the others, crashes while its writes wait, and restarts during the partition.
     PartitionedRestart,
     /// One node runs only in short bursts, like a container that has exceeded its CPU limit.
     Slow,
@@ -53,6 +60,8 @@ pub enum Fault {
     /// The connections of all nodes through their proxies are reset at random, often between a request and its
     /// response.
     ProxyReset,
+    /// The proxies of all nodes close their connections and refuse new ones, like a database that restarts.
+    ProxyRefuse,
 }
 
 impl Fault {
@@ -69,6 +78,7 @@ impl Fault {
         Self::ProxyStall,
         Self::ProxyDelay,
         Self::ProxyReset,
+        Self::ProxyRefuse,
     ];
 
     /// Returns true if the fault kills its nodes, so that they cannot finish the requests that they have begun.
@@ -77,22 +87,30 @@ impl Fault {
         matches!(self, Self::Kill | Self::KillAll | Self::KillMajority | Self::PartitionedRestart)
     }
 
+    /// Returns true if the victims of the fault lose their memory.
+    fn restarts(self) -> bool {
+        self.is_crash() || self == Self::Shutdown
+    }
+
+    fn needs_proxy(self) -> bool {
+        matches!(self, Self::ProxyStall | Self::ProxyDelay | Self::ProxyReset | Self::ProxyRefuse)
+    }
+
     /// Returns true if a cluster with this number of running nodes can have the fault.
     fn is_possible(self, nodes: usize, has_proxies: bool) -> bool {
         match self {
-            Self::Kill | Self::KillAll | Self::Shutdown | Self::Pause | Self::Slow => nodes >= 1,
             Self::Partition | Self::PartitionedRestart => nodes >= 2,
             Self::KillMajority => nodes >= 3,
-            Self::ProxyStall | Self::ProxyDelay | Self::ProxyReset => has_proxies && nodes >= 1,
+            _ => nodes >= 1 && (has_proxies || !self.needs_proxy()),
         }
     }
 }
 
 /// A random schedule of faults, for the `run` method of a test cluster.
 ///
-/// The cluster recovers after each fault. The seed decides the order and the durations of the faults, and their
-/// victims. Long faults go to a node that holds a leadership, a lock or a shard at that moment. The first shutdown goes
-/// to each leader, and then to a follower.
+/// With all its faults, a schedule brings about each [`Situation`] that the program can meet. The cluster recovers
+/// after each fault. The seed decides the order of the faults, the durations of the short ones, and their victims. Long
+/// faults go to a node that holds a leadership, a lock, a shard or a task at that moment.
 ///
 /// A seed repeats its schedule within one release of Tenure. It does not decide the timing of threads, or which node
 /// wins an election, so a repeated schedule may not repeat a rare failure.
@@ -107,7 +125,7 @@ pub struct Chaos {
 
 impl Chaos {
     /// Returns a schedule with all faults that lasts for at least this time. It continues until every fault has
-    /// occurred, which takes about a minute with the default profile.
+    /// occurred, which takes up to three minutes with the default profile.
     ///
     /// The seed is the number in the environment variable `TENURE_SEED`, or else random.
     ///
@@ -138,9 +156,9 @@ impl Chaos {
 
     /// Sets the shortest and the longest time that a fault lasts.
     ///
-    /// By default, most faults last for a few seconds at most, and the long ones outlast the session of the holder
-    /// at which they aim, if its time to live is at most a minute. A time that you set here is never extended. If a
-    /// long fault is too short for its holder, the schedule prints a warning.
+    /// By default, most faults last for a few seconds at most. The long ones outlast a client's default timeout, and
+    /// all sessions and leases of up to a minute. A time that you set here is never extended. If a long fault is too
+    /// short for a holder's session, the schedule prints a warning.
     pub fn fault_duration(mut self, range: RangeInclusive<Duration>) -> Self {
         self.fault_duration = Some(range);
         self
@@ -150,6 +168,11 @@ impl Chaos {
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
+    }
+
+    /// Returns true if the test has chosen neither the faults nor their durations.
+    fn is_default(&self) -> bool {
+        self.faults == Fault::ALL && self.fault_duration.is_none()
     }
 
     /// Returns a message about the faults that this cluster cannot have, if there are any.

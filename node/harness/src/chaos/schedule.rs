@@ -1,34 +1,31 @@
 //! Generates the rounds of a schedule of faults from a seed.
 //!
-//! A chaos test checks that an application's locks, elections and shards stay safe while its nodes fail. It gets its
-//! faults from a `Schedule`, an iterator of `Round`s, and the *runner* injects them into the cluster. A *holder* is a
-//! node whose application holds a lock, a leadership or a shard.
+//! A chaos test gets its faults from a `Schedule`, an iterator of `Round`s, and the *runner* injects them into the
+//! cluster. Each round has one fault, which ends before the next round begins. Faults and victims are drawn like cards
+//! from shuffled decks, so every fault and every node gets its turn before any repeats.
 //!
-//! Each round has one fault, which ends before the next round begins. Faults and victims are drawn like cards from
-//! shuffled decks, so every fault and every node gets its turn before any repeats.
+//! A restart wipes the stale state that an earlier fault has left in a program's memory, and so hides its bug.
+//! Therefore the order is only partly random:
 //!
-//! By default, two fixed rounds come first, the *opening*. Both are useful only if they hit a holder:
-//!
-//! 1. A pause that outlasts a session. The holder wakes up after it has lost its lock, which reveals a missing check of
-//!    the fencing token.
-//! 2. A shutdown. A holder runs different code at SIGTERM than a process that still waits for the lock.
-//!
-//! After a crash, the dead process keeps its locks for a while, so there might be no live holder to hit. That is why
-//! the opening comes before any crash.
+//! 1. The *opening* pauses the leaders in turn, so that the first one leads again with its old memory. It then shuts
+//!    down a leader and a follower, before any crash has left locks with dead processes.
+//! 2. The other faults that restart their victims follow.
+//! 3. The rest comes last, so that the test's final checks still see its traces.
 //!
 //! # Invariants
 //!
 //! * The rounds depend only on the seed, the settings and the nodes. The runner may then [aim](Round::aim_at) a round
-//!   at another node, [fit](Round::fit_to) it to the voters, and extend it for a holder with a long session.
+//!   at another node, [fit](Round::fit_to) it to the voters, and extend it for holders with long sessions.
 //! * A schedule does not end before its first deck of faults is used up.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use protocol::state::Program;
 use protocol::{Profile, split_mix};
 
-use super::{Chaos, Fault, names};
+use super::{Chaos, Fault, Situation, names};
 
 /// The rounds of a [`Chaos`] for one cluster.
 #[derive(Debug)]
@@ -84,10 +81,10 @@ pub struct Round {
 pub(super) enum Aim {
     /// The victims stay as they were drawn.
     None,
-    /// The fault goes to one node that holds a leadership, a lock or a shard.
+    /// The fault goes to one node that holds a leadership, a lock, a shard or a task.
     OneHolder,
-    /// The fault is repeated until it has hit each leader.
-    EveryLeader,
+    /// The fault is repeated for several nodes, beginning with the leaders.
+    InTurn,
 }
 
 impl Chaos {
@@ -125,20 +122,34 @@ impl Chaos {
 
 /// Returns the range of the duration for each card of a fault, the longest last.
 fn default_durations(fault: Fault, profile: Profile) -> Vec<RangeInclusive<Duration>> {
-    let expiry = profile.application_session() + profile.election_timeout;
-    let beyond_expiry = |seconds| expiry + Duration::from_secs(seconds)..=expiry + Duration::from_secs(seconds + 1);
+    let long = long_duration(profile, Duration::ZERO);
     match fault {
         Fault::Kill | Fault::KillAll | Fault::Shutdown => vec![SHORT],
-        // The other nodes need time to work with the locks of a paused one.
-        Fault::Pause => vec![SHORT, beyond_expiry(3)],
-        Fault::Partition => vec![SHORT, beyond_expiry(1)],
-        Fault::KillMajority | Fault::PartitionedRestart => vec![beyond_expiry(1)],
-        Fault::Slow | Fault::ProxyStall | Fault::ProxyReset => vec![Duration::from_secs(4)..=Duration::from_secs(6)],
+        Fault::Pause | Fault::Partition => vec![SHORT, long..=long],
+        Fault::KillMajority | Fault::PartitionedRestart => vec![long..=long],
+        Fault::Slow | Fault::ProxyStall | Fault::ProxyReset | Fault::ProxyRefuse => {
+            vec![Duration::from_secs(4)..=Duration::from_secs(6)]
+        }
         Fault::ProxyDelay => vec![Duration::from_secs(2)..=Duration::from_secs(3)],
     }
 }
 
+/// Returns the duration of all long faults. It outlasts a client's default timeout, the default session of a lock and
+/// of an external worker, and a session with this `ttl`. A new master may renew all sessions once, and the successors
+/// of the victim need time to do its work.
+pub(super) fn long_duration(profile: Profile, ttl: Duration) -> Duration {
+    let worker = Program { ttl: WORKER_LEASE, ..Program::default() }.session_ttl(&profile);
+    let longest = ttl.min(TTL_MAX).max(profile.application_session()).max(worker).max(CLIENT_TIMEOUT);
+    longest + profile.election_timeout + SUCCESSOR_TIME
+}
+
 impl Schedule {
+    /// Returns the situations that the faults of this schedule are meant to bring about.
+    pub(super) fn situations(&self) -> Vec<Situation> {
+        let is_meant = |situation: &Situation| self.faults.all.iter().any(|(fault, _)| situation.follows_from(*fault));
+        Situation::ALL.iter().copied().filter(is_meant).collect()
+    }
+
     /// Returns true if the schedule has no round at all.
     pub(super) fn is_empty(&self) -> bool {
         self.faults.all.is_empty()
@@ -153,13 +164,14 @@ impl Iterator for Schedule {
             return None;
         }
         let is_opening = !self.opening.is_empty();
-        let (fault, range) = self.opening.pop().or_else(|| self.faults.draw(&mut self.random))?;
+        let (fault, range) =
+            self.opening.pop().or_else(|| self.faults.draw(&mut self.random, |card| card.0.restarts()))?;
         // The victims are the drawn node and as many of the following nodes as the fault needs.
-        let (first, mut victims) = (self.nodes.draw(&mut self.random)?, self.nodes.all.clone());
+        let (first, mut victims) = (self.nodes.draw(&mut self.random, |_| true)?, self.nodes.all.clone());
         let (node_count, position) = (victims.len(), victims.iter().position(|node| *node == first)?);
         victims.rotate_left(position);
         let mut others = victims.split_off(match fault {
-            Fault::KillAll | Fault::ProxyDelay | Fault::ProxyReset => node_count,
+            Fault::KillAll | Fault::ProxyDelay | Fault::ProxyReset | Fault::ProxyRefuse => node_count,
             Fault::KillMajority => node_count / 2 + 1,
             Fault::Partition => 1 + self.random.below(((node_count - 1) / 2).max(1)),
             Fault::Kill | Fault::Shutdown | Fault::Pause => 1,
@@ -171,9 +183,9 @@ impl Iterator for Schedule {
         self.time_left = self.time_left.saturating_sub(calm.saturating_add(duration));
         self.required_rounds = self.required_rounds.saturating_sub(1);
         // A fault that outlasts a session or slows a node down is aimed at a holder, which may then lose its lock.
-        let is_long = duration > self.session || matches!(fault, Fault::Slow | Fault::ProxyStall);
-        let aim = match (is_opening, is_long) {
-            (true, _) => Aim::EveryLeader,
+        let is_aimed = duration > self.session || matches!(fault, Fault::Slow | Fault::ProxyStall);
+        let aim = match (is_opening, is_aimed) {
+            (true, _) => Aim::InTurn,
             (false, true) => Aim::OneHolder,
             (false, false) => Aim::None,
         };
@@ -219,9 +231,15 @@ impl Round {
         to.sort_unstable();
     }
 
-    /// Returns true if the node takes part in the schedule.
-    pub(super) fn includes(&self, node: usize) -> bool {
-        self.victims.contains(&node) || self.others.contains(&node)
+    /// Returns all nodes that take part, beginning with the victims.
+    pub(super) fn nodes(&self) -> Vec<usize> {
+        [&self.victims[..], &self.others].concat()
+    }
+
+    /// Returns true if the fault is meant to outlast a session.
+    pub(super) fn is_long(&self) -> bool {
+        self.aim != Aim::None
+            && matches!(self.fault, Fault::Pause | Fault::Partition | Fault::KillMajority | Fault::PartitionedRestart)
     }
 }
 
@@ -239,6 +257,7 @@ impl fmt::Display for Round {
             Fault::ProxyStall => write!(f, "stall the proxies of {victims}"),
             Fault::ProxyDelay => write!(f, "delay the proxies of all nodes"),
             Fault::ProxyReset => write!(f, "reset connections at the proxies of all nodes"),
+            Fault::ProxyRefuse => write!(f, "refuse connections at the proxies of all nodes"),
         }?;
         write!(f, " for {:.1} s", self.duration.as_secs_f64())
     }
@@ -256,11 +275,15 @@ impl<T: Clone> Deck<T> {
         Self { all, left: Vec::new() }
     }
 
-    fn draw(&mut self, random: &mut Random) -> Option<T> {
+    /// Draws one of the early items, or any item if none of those is left.
+    fn draw(&mut self, random: &mut Random, is_early: impl Fn(&T) -> bool) -> Option<T> {
         if self.left.is_empty() {
             self.left.clone_from(&self.all);
         }
-        (!self.left.is_empty()).then(|| self.left.swap_remove(random.below(self.left.len())))
+        self.left.sort_by_key(|item| !is_early(item));
+        let early = self.left.partition_point(&is_early);
+        let choices = if early > 0 { early } else { self.left.len() };
+        (choices > 0).then(|| self.left.swap_remove(random.below(choices)))
     }
 }
 
@@ -277,6 +300,16 @@ impl Random {
         *range.start() + range.end().saturating_sub(*range.start()) / 100 * self.below(101) as u32
     }
 }
+
+/// The default timeout of a request in all clients, and the default lease of an external worker.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+const WORKER_LEASE: Duration = Duration::from_secs(10);
+
+/// The time in a long fault during which other copies work with the victim's locks and tasks.
+const SUCCESSOR_TIME: Duration = Duration::from_secs(3);
+
+/// The longest time to live of a session that the long faults outlast. It keeps a schedule from taking hours.
+pub(super) const TTL_MAX: Duration = Duration::from_secs(60);
 
 const CALM: RangeInclusive<Duration> = Duration::from_millis(300)..=Duration::from_millis(700);
 
@@ -297,16 +330,25 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_occurs_in_every_profile_and_the_long_ones_outlast_a_session() {
-        for (seed, profile) in (0..600).zip([Profile::DEV, Profile::LAN, Profile::WAN].into_iter().cycle()) {
+    fn every_fault_occurs_in_every_profile_and_the_long_ones_have_one_length() {
+        let lengths = [(Profile::DEV, 13_650), (Profile::LAN, 15_000), (Profile::WAN, 35_000)];
+        for (seed, (profile, length)) in (0..600).zip(lengths.into_iter().cycle()) {
             let rounds = rounds(seed, 3, profile);
             assert!(Fault::ALL.iter().all(|fault| rounds.iter().any(|round| round.fault == *fault)), "{rounds:?}");
-            assert_eq!((rounds[0].fault, rounds[0].aim), (Fault::Pause, Aim::EveryLeader));
-            assert_eq!((rounds[1].fault, rounds[1].aim), (Fault::Shutdown, Aim::EveryLeader));
+            assert_eq!((rounds[0].fault, rounds[0].aim), (Fault::Pause, Aim::InTurn));
+            assert_eq!((rounds[1].fault, rounds[1].aim), (Fault::Shutdown, Aim::InTurn));
             for fault in [Fault::Pause, Fault::Partition, Fault::KillMajority, Fault::PartitionedRestart] {
-                let is_long = |round: &Round| round.duration > profile.application_session() && round.aim != Aim::None;
-                assert!(rounds.iter().any(|round| round.fault == fault && is_long(round)), "{rounds:?}");
+                let long = rounds.iter().filter(|round| round.fault == fault && round.is_long());
+                assert_eq!(Vec::from_iter(long.map(|round| round.duration.as_millis())), [length], "{rounds:?}");
             }
+        }
+    }
+
+    #[test]
+    fn after_the_first_pause_no_restart_follows_another_kind_of_fault() {
+        for seed in 0..200 {
+            let rounds = rounds(seed, 3, Profile::LAN);
+            assert!(rounds[1..].is_sorted_by_key(|round| !round.fault.restarts()), "{rounds:?}");
         }
     }
 

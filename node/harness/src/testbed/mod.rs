@@ -32,13 +32,14 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use nix::sys::signal::Signal;
-use protocol::Profile;
+use platform::switches::Switches;
+use protocol::{Profile, Revision};
 use sdk::client::Client;
 use sdk::error::Error;
 
 use self::copies::Sidecar;
 use self::supervisor::Supervision;
-use crate::chaos::{self, Grant, Holder, Target, Timeline};
+use crate::chaos::{self, Holder, ProcessId, Target, Timeline};
 use crate::child::Child;
 use crate::processes::{POLL, Processes};
 use crate::wiring::Wiring;
@@ -66,7 +67,7 @@ pub struct Testbed {
     index_by_node_id: BTreeMap<String, usize>,
     /// The time at which a program was last started after a fault.
     last_start: Option<Instant>,
-    /// The first panic that must fail the test, until it is reported.
+    /// The first panic or assertion that must fail the test, until it is reported.
     panic: Option<String>,
 }
 
@@ -348,16 +349,21 @@ impl Testbed {
         Ok(())
     }
 
-    /// Returns the holder of a granted lock with the index of its node. Returns `None` if the holder is not the user's
-    /// program, but the test or another client.
-    fn holder_of(&self, grant: &Grant) -> Option<Holder> {
-        // A program that embeds a node is recognised by the node's id, and a sidecar by its process id.
-        let node = match grant.host {
-            Some(host) => Some(*self.index_by_node_id.get(&host.to_string())?),
-            None if self.sidecars.is_empty() => return None,
-            None => grant.pid.and_then(|pid| self.sidecars.iter().position(|sidecar| sidecar.includes(pid))),
-        };
-        Some(Holder { node, role: grant.role, ttl: grant.ttl })
+    /// Finds the nodes of holders, and removes those that cannot be the user's program.
+    fn locate(&self, holders: &mut Vec<Holder>) {
+        // Finding the sidecar of a process reads the table of all processes, so it is done once for each.
+        let mut sidecars = BTreeMap::new();
+        holders.retain_mut(|holder| match holder.process {
+            ProcessId::Node(host) => {
+                holder.node = self.index_by_node_id.get(&host.node.to_string()).copied();
+                holder.node.is_some()
+            }
+            ProcessId::Client(pid) => {
+                let find = |pid| self.sidecars.iter().position(|sidecar| sidecar.includes(pid));
+                holder.node = *sidecars.entry(pid).or_insert_with(|| pid.and_then(find));
+                !self.sidecars.is_empty()
+            }
+        });
     }
 
     /// Returns an error about the program of a node, with the end of its log.
@@ -365,6 +371,12 @@ impl Testbed {
         let error = Diagnostic::new(Code::Fatal, format!("{} {what}", self.program_name(index)));
         let log = self.program(index).map(|child| child.last_lines()).unwrap_or_default();
         log.into_iter().fold(error, Diagnostic::cause)
+    }
+
+    /// Returns a text about the program of a node, followed by the end of its log.
+    fn with_log(&mut self, index: usize, what: &str) -> String {
+        let failure = self.failure(index, what);
+        failure.causes.iter().fold(failure.message.clone(), |text, line| format!("{text}\n    {line}"))
     }
 
     fn program_name(&self, index: usize) -> String {
@@ -394,8 +406,18 @@ impl Target for Testbed {
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let Some(client) = &self.client else { return Ok(Vec::new()) };
-        let grants = chaos::grants(client).await?;
-        Ok(grants.iter().filter_map(|grant| self.holder_of(grant)).collect())
+        let mut holders = chaos::holders(client).await?;
+        self.locate(&mut holders);
+        Ok(holders)
+    }
+
+    async fn revision(&self) -> Result<Revision, Error> {
+        let Some(client) = &self.client else { return Ok(Revision(0)) };
+        Ok(client.status().await?.revision)
+    }
+
+    fn switches(&self, node: usize) -> Switches {
+        Switches::new(self.processes.partition_directory(node))
     }
 
     fn kill(&mut self, nodes: &[usize]) {

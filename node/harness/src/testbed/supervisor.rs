@@ -19,8 +19,10 @@
 //!
 //! # Invariants
 //!
-//! * A panic that ends the process, an abort and a segmentation fault are never excused. Neither is an exit that
-//!   follows a panic, because `main` may turn the panic of a spawned task into an ordinary error.
+//! * A panic that ends the process, an uncaught assertion, an abort and a segmentation fault are never excused. Neither
+//!   is an exit that follows a panic, because `main` may turn the panic of a spawned task into an ordinary error. A
+//!   logged assertion counts as a panic.
+//! * An excused failure is a warning, with the end of the program's log.
 //! * A restart does not prolong an excuse, so a program that cannot start any more fails the test.
 
 use std::collections::BTreeSet;
@@ -30,9 +32,10 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use nix::sys::signal::Signal;
+use platform::switches::Switch;
 
 use super::Testbed;
-use super::panics::PanicSearch;
+use super::panics::{Finding, PanicSearch};
 use crate::ProxyState;
 use crate::chaos::{Event, Target as _};
 use crate::child::Child;
@@ -58,8 +61,8 @@ pub(super) struct Supervision {
     node_ends: Vec<Instant>,
     /// The progress of the search for panic messages in the program's log.
     panic_search: PanicSearch,
-    /// The locations of the panics that were reported.
-    panics: BTreeSet<String>,
+    /// The keys of the warnings that were given, at most [`WARNINGS_MAX`].
+    warnings: BTreeSet<String>,
     recent_panic: Option<RecentPanic>,
     shutdown: Option<Shutdown>,
 }
@@ -75,7 +78,8 @@ struct Shutdown {
 /// A panic of the current process that may still lead to its exit.
 #[derive(Debug)]
 struct RecentPanic {
-    location: String,
+    /// Words such as `a panic at src/main.rs:4:5`.
+    description: String,
     /// The time after which a program that still runs has survived the panic. A fault that affects the program
     /// postpones this time, because it can delay the exit.
     survived_at: Instant,
@@ -92,7 +96,7 @@ impl Testbed {
             let status = self.unreported_exit(index)?;
             let error = is_error(status).then(|| format!("has ended by itself ({status})"));
             let what = self.describe_crash(index).or(error)?;
-            Some(format!("{} {what}", self.program_name(index)))
+            Some(self.with_log(index, &what))
         });
         // `self.panic` is the first panic that must fail the test; `report_panics` sets it.
         self.panic.take().or(exit)
@@ -123,8 +127,29 @@ impl Testbed {
         if let Some(status) = self.unreported_exit(index)
             && !std::mem::replace(&mut self.supervised[index].is_exit_noted, true)
         {
-            self.timeline.record(Event::Failure, &format!("{} has ended ({status})", self.program_name(index)));
+            self.note_exit(index, "has ended", status);
         }
+    }
+
+    /// Writes an exit to the timeline, as a warning unless it is clean. A program that cannot start during a fault
+    /// exits again and again with the same last line, which gives only one warning.
+    fn note_exit(&mut self, index: usize, how: &str, status: ExitStatus) {
+        let what = format!("{how} ({status})");
+        let last_line = self.program(index).and_then(|child| child.last_lines().pop()).unwrap_or_default();
+        if is_clean(status) || !self.warn_once(index, &what, format!("{what} {last_line}")) {
+            self.timeline.record(Event::Failure, &format!("{} {what}", self.program_name(index)));
+        }
+    }
+
+    /// Gives a warning about a program, with the end of its log. Returns false instead if one with this key was given.
+    fn warn_once(&mut self, index: usize, what: &str, key: String) -> bool {
+        let warnings = &mut self.supervised[index].warnings;
+        let is_new = warnings.len() < WARNINGS_MAX && warnings.insert(key);
+        if is_new {
+            let warning = self.with_log(index, what);
+            self.timeline.record(Event::Warning, &warning);
+        }
+        is_new
     }
 
     /// Returns the exit status of a program that has exited, unless the test knows of it or a restart is pending.
@@ -140,8 +165,8 @@ impl Testbed {
         self.report_panics(index);
         match &self.supervised[index].recent_panic {
             // Without an exit code, a signal has ended the program, and the test may have sent it.
-            Some(RecentPanic { location, .. }) if status.code().is_some() => {
-                Some(format!("has crashed ({status}) after a panic at {location}"))
+            Some(RecentPanic { description, .. }) if status.code().is_some() => {
+                Some(format!("has crashed ({status}) after {description}"))
             }
             _ => is_crash(status).then(|| format!("has crashed ({status})")),
         }
@@ -225,12 +250,14 @@ impl Testbed {
                 Some(status) if !is_clean(status) && !is_excused(status) => {
                     Some(format!("has failed during its shutdown ({status})"))
                 }
-                Some(_) => panic.map(|panic| format!("has panicked during its shutdown, at {}", panic.location)),
+                Some(_) => panic.map(|panic| format!("has logged {} during its shutdown", panic.description)),
             };
             if let Some(what) = failure {
                 let error = self.failure(index, &what);
                 self.timeline.record(Event::Failure, &error.message);
                 verdict = verdict.and(Err(error));
+            } else if let Some(status) = status.filter(|status| !is_clean(*status)) {
+                self.note_exit(index, "has failed to shut down during a fault", status);
             }
 
             if self.program(index).is_some_and(|child| child.is_wrapper) {
@@ -299,7 +326,8 @@ impl Testbed {
     fn is_affected(&mut self, index: usize) -> bool {
         let has_broken_proxies = *self.wiring(index).proxy_state.borrow() != ProxyState::Open;
         let has_lost_its_node = !self.sidecars.is_empty() && !self.processes.is_alive(index);
-        self.processes.is_paused(index) || !self.has_quorum(index) || has_broken_proxies || has_lost_its_node
+        let is_cut_off = !self.has_quorum(index) || self.switches(index).get(Switch::HoldResponses).is_some();
+        self.processes.is_paused(index) || is_cut_off || has_broken_proxies || has_lost_its_node
     }
 
     /// Extends the excuse of each affected program, and clears the expired excuses of running programs. A recent panic
@@ -344,10 +372,10 @@ impl Testbed {
         }
 
         // The exit is excused. The first call that sees it schedules the restart, and a later call performs it.
-        let restart_at = *self.supervised[index].restart_at.get_or_insert_with(|| {
-            self.timeline.record(Event::Failure, &format!("{name} has exited because of the fault ({status})"));
-            now + PROGRAM_RESTART_AFTER
-        });
+        if !self.is_restarting(index) {
+            self.note_exit(index, "has exited because of the fault", status);
+        }
+        let restart_at = *self.supervised[index].restart_at.get_or_insert(now + PROGRAM_RESTART_AFTER);
         if now >= restart_at && !self.processes.is_paused(index) {
             let supervised = &mut self.supervised[index];
             supervised.restart_at = None;
@@ -387,26 +415,32 @@ impl Testbed {
         Ok(())
     }
 
-    /// Searches the log of a program for new panics, and writes each location to the timeline once. The first new panic
-    /// becomes the `recent_panic`. If panics fail the test, `self.panic` keeps the first report for the next operation.
+    /// Searches the log of a program for new failures, and warns of each. The last panic becomes the `recent_panic`. If
+    /// a failure must fail the test, `self.panic` keeps it for the next operation.
     fn report_panics(&mut self, index: usize) {
         if !self.has_program() {
             return;
         }
-        let (name, log) = (self.program_name(index), self.program_log(index));
-        let Supervision { panic_search, panics, recent_panic, .. } = &mut self.supervised[index];
+        let log = self.program_log(index);
         // The test may have removed the log.
-        let Ok(found) = panic_search.find_new(&log) else { return };
-        for location in found.iter().filter(|location| panics.insert((*location).clone())) {
-            let report = format!("{name} has panicked at {location}; see {}", log.display());
-            self.timeline.record(Event::Failure, &report);
-            if self.rules.fails_on_panic {
-                self.panic.get_or_insert(report);
+        for finding in self.supervised[index].panic_search.find_new(&log).unwrap_or_default() {
+            let (what, description) = match &finding {
+                Finding::Panic(place) => (format!("has panicked {place}"), Some(format!("a panic {place}"))),
+                Finding::UncaughtAssertion(line) | Finding::Assertion(line) => {
+                    (format!("has failed an assertion, {line}"), Some(format!("the failed assertion {line}")))
+                }
+                Finding::DeadThread(line) => (format!("has lost a thread to {line}"), None),
+            };
+            let is_fatal = matches!(finding, Finding::UncaughtAssertion(_))
+                || (self.rules.fails_on_panic && description.is_some());
+            self.warn_once(index, &what, what.clone());
+            if is_fatal && self.panic.is_none() {
+                self.panic = Some(self.with_log(index, &what));
             }
-        }
-        if let Some(location) = found.into_iter().next() {
-            let survived_at = Instant::now() + self.rules.profile.application_session();
-            *recent_panic = Some(RecentPanic { location, survived_at });
+            if let Some(description) = description {
+                let survived_at = Instant::now() + self.rules.profile.application_session();
+                self.supervised[index].recent_panic = Some(RecentPanic { description, survived_at });
+            }
         }
     }
 }
@@ -426,6 +460,9 @@ fn is_crash(status: ExitStatus) -> bool {
 
 /// The exit status of a Rust program whose main thread has panicked.
 const PANIC_STATUS: i32 = 101;
+
+/// The maximum number of warnings about the program of one node. Further exits are ordinary lines of the timeline.
+const WARNINGS_MAX: usize = 32;
 
 /// The pause before a program is restarted, which keeps one that cannot start during a fault from spinning.
 const PROGRAM_RESTART_AFTER: Duration = Duration::from_secs(1);

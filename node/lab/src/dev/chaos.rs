@@ -30,6 +30,8 @@ pub(super) enum FaultName {
     ProxyDelay,
     /// The connections through `--proxy` are reset at random
     ProxyReset,
+    /// The connections through `--proxy` are refused
+    ProxyRefuse,
 }
 
 /// The settings of a schedule.
@@ -82,6 +84,7 @@ impl FaultName {
             Self::ProxyStall => Fault::ProxyStall,
             Self::ProxyDelay => Fault::ProxyDelay,
             Self::ProxyReset => Fault::ProxyReset,
+            Self::ProxyRefuse => Fault::ProxyRefuse,
         }
     }
 }

@@ -1,7 +1,8 @@
 //! `tenure dev --control`: a test in any language injects faults by writing commands to stdin.
 //!
 //! Each line is one command, and gets one line of JSON on stdout when it is carried out. It has `"ok":true`, or
-//! `"ok":false` and an `error`. The command `chaos` also prints a line with an `event` for each step of its schedule.
+//! `"ok":false` and an `error`, and the `warnings` since the previous reply. The command `chaos` also prints a line
+//! with an `event` for each step of its schedule.
 //! Only the process that has started `tenure dev` can write to its stdin.
 //!
 //! The `Testbed` is the cluster of processes under test, and its `timeline` records the faults. The schedule of `chaos`
@@ -64,7 +65,9 @@ pub(super) async fn run(testbed: &mut Testbed, prints_events: &AtomicBool, outpu
             Err(error) => json!({ "ok": false, "error": error.message, "causes": error.causes }),
         };
         prints_events.store(false, Ordering::Relaxed);
+        reply["warnings"] = testbed.timeline.take_warnings().into();
         if is_chaos {
+            reply["situations"] = testbed.timeline.situations().iter().map(|situation| situation.name()).collect();
             reply["faults"] = testbed.timeline.faults()[earlier_faults..].iter().map(describe).collect();
         }
         output.json_line(reply);
@@ -79,6 +82,7 @@ fn describe(fault: &InjectedFault) -> Value {
         "nodes": harness::chaos::names(&fault.nodes).split(' ').collect::<Vec<_>>(),
         "is_crash": fault.fault.is_crash(),
         "began_ms": unix_ms(fault.began),
+        "undone_ms": fault.undone.map(unix_ms),
         "ended_ms": fault.ended.map(unix_ms),
     })
 }

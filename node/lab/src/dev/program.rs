@@ -15,7 +15,7 @@ pub(super) struct ProgramArgs {
     #[arg(long, value_name = "VARIABLE", requires = "command", value_parser = variable)]
     port: Vec<String>,
     /// Put a TCP proxy between each copy of the command and HOST:PORT or a URL, such as its database. The copy gets the
-    /// address of its proxy in the environment variable, and the schedule stalls, delays and resets its connections
+    /// address of its proxy in the environment variable, and the schedule disturbs its connections
     #[arg(long, value_name = "VARIABLE=ADDRESS", requires = "command", value_parser = proxy)]
     proxy: Vec<(String, String)>,
     /// A program to test with `--chaos` or `--control`. One copy runs beside each node, reaches that node through

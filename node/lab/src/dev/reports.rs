@@ -19,13 +19,19 @@ pub(super) fn timeline(output: Output, is_followed: Arc<AtomicBool>) -> Timeline
     Timeline::new(move |_, event, text| {
         let symbol = |paint, symbol| output.paint_err(paint, output.symbol(symbol));
         match event {
-            Event::Note => output.note(text),
-            Event::Warning => output.warning(text),
+            Event::Note | Event::Report => output.note(text),
+            // Further lines are the end of a log.
+            Event::Warning => {
+                let mut lines = text.lines();
+                output.warning(lines.next().unwrap_or_default());
+                lines.for_each(|line| output.note(line));
+            }
             Event::Failure => output.note(format!("{} {text}", symbol(Paint::Bad, "✕"))),
             Event::Recovery => output.note(format!("{} {text}", symbol(Paint::Good, "↻"))),
         }
         if is_followed.load(Ordering::Relaxed) {
-            output.json_line(json!({ "event": text, "is_warning": event == Event::Warning }));
+            let (is_warning, is_report) = (event == Event::Warning, event == Event::Report);
+            output.json_line(json!({ "event": text, "is_warning": is_warning, "is_report": is_report }));
         }
     })
 }

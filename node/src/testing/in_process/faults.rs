@@ -8,12 +8,14 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use harness::chaos::{Chaos, Grant, Holder, Target, Timeline, grants, names, pairs_across};
-use protocol::Profile;
+use harness::chaos::{Chaos, Holder, ProcessId, Target, Timeline, holders, names, pairs_across};
+use platform::switches::Switches;
+use protocol::{Profile, Revision};
+use sdk::client::Client;
 use sdk::error::{Error, StartError};
 
 use super::{InProcessNode, NodeSettings, TIMEOUT, TestCluster, check_size};
-use crate::testing::chaos;
+use crate::testing::chaos::{self, Caller};
 
 /// # Inject faults
 impl TestCluster {
@@ -30,10 +32,39 @@ impl TestCluster {
     /// [`StartError`] if the cluster does not recover within a minute, if the workload hangs, or if none of the
     /// schedule's faults is possible.
     pub async fn run(&mut self, chaos: Chaos, workload: impl AsyncFnMut(u64)) -> Result<(), StartError> {
+        self.run_beside(chaos, |caller| caller.repeat(workload)).await
+    }
+
+    /// Does the same as [`run`](Self::run), but keeps `concurrency` calls in progress, so that work continues while
+    /// some calls wait for the victim of a fault. Returns the outcomes of all calls, each at the index of its number.
+    /// The calls share one task, so they must not block.
+    ///
+    /// # Errors
+    ///
+    /// See [`run`](Self::run).
+    ///
+    /// # Panics
+    ///
+    /// If `concurrency` is zero.
+    pub async fn run_concurrently<O>(
+        &mut self,
+        chaos: Chaos,
+        concurrency: usize,
+        workload: impl AsyncFn(u64) -> O,
+    ) -> Result<Vec<O>, StartError> {
+        assert!(concurrency > 0, "a workload needs a concurrency of at least 1");
+        self.run_beside(chaos, |caller| caller.repeat_concurrently(concurrency, workload)).await
+    }
+
+    async fn run_beside<F: Future>(
+        &mut self,
+        chaos: Chaos,
+        work: impl FnOnce(Caller) -> F,
+    ) -> Result<F::Output, StartError> {
         // The schedule runs on a thread of its own, which must own the cluster. A placeholder stands in until it is
         // returned.
         let cluster = Scheduled(std::mem::replace(self, self.placeholder()));
-        chaos::run(cluster, |Scheduled(cluster)| *self = cluster, chaos, workload).await
+        chaos::run(cluster, |Scheduled(cluster)| *self = cluster, chaos, work).await
     }
 
     /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close. Its tasks,
@@ -206,6 +237,11 @@ impl TestCluster {
         tokio::time::timeout(TIMEOUT, wait).await.map_err(late)
     }
 
+    /// Returns the switches of a node's client, which outlast its restarts.
+    pub(super) fn switches(&self, index: usize) -> Switches {
+        Switches::new(self.folder.path().join(format!("switches-{index}")))
+    }
+
     fn note(&self, fault: &str, index: usize) {
         self.timeline.note(format_args!("{fault} {}", names(&[index])));
     }
@@ -213,6 +249,19 @@ impl TestCluster {
 
 /// A cluster while the thread of a fault schedule owns it.
 struct Scheduled(TestCluster);
+
+impl Scheduled {
+    /// Returns the client of a running node that reaches the most other nodes, because some may be cut off.
+    fn best_client(&self) -> Result<Client, Error> {
+        let (TestCluster { members, hub, .. }, running) = (&self.0, self.running());
+        let reach = |one: &&usize| {
+            running.iter().filter(|other| !hub.is_cut(members[**one].node, members[**other].node)).count()
+        };
+        let none_runs = Error::NoQuorum { maybe_applied: false, waited: Duration::ZERO, master: None };
+        let index = running.iter().max_by_key(reach).ok_or(none_runs)?;
+        Ok(members[*index].client.clone().timeout(QUERY_TIMEOUT))
+    }
+}
 
 impl Target for Scheduled {
     fn timeline(&self) -> &Timeline {
@@ -241,19 +290,21 @@ impl Target for Scheduled {
     }
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
-        let (members, mut found) = (&self.0.members, Ok(Vec::new()));
-        // The test may have cut some nodes off, so each node is asked until one answers.
-        for index in self.running() {
-            found = grants(&members[index].client.clone().timeout(QUERY_TIMEOUT)).await;
-            if found.is_ok() {
-                break;
-            }
-        }
-        let holder = |grant: &Grant| {
-            let node = members.iter().position(|member| Some(member.node) == grant.host)?;
-            Some(Holder { node: Some(node), role: grant.role, ttl: grant.ttl })
-        };
-        Ok(found?.iter().filter_map(holder).collect())
+        let mut found = holders(&self.best_client()?).await?;
+        found.retain_mut(|holder| {
+            let ProcessId::Node(host) = holder.process else { return false };
+            holder.node = self.0.members.iter().position(|member| member.node == host.node);
+            holder.node.is_some()
+        });
+        Ok(found)
+    }
+
+    async fn revision(&self) -> Result<Revision, Error> {
+        Ok(self.best_client()?.status().await?.revision)
+    }
+
+    fn switches(&self, node: usize) -> Switches {
+        self.0.switches(node)
     }
 
     fn kill(&mut self, nodes: &[usize]) {
@@ -310,4 +361,4 @@ impl Target for Scheduled {
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// The time limit for each query about the holders of locks.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -92,7 +92,8 @@ impl InProcessNode {
 
         // The client needs the running node, so the handlers receive it only now, through a cell.
         let pause = Arc::<Pause>::default();
-        let backend = OfNode { local: LocalBackend::new(&node_runtime), clock: clock.clone(), pause: pause.clone() };
+        let local = LocalBackend::new(&node_runtime).switched_by(cluster.switches(index));
+        let backend = OfNode { local, clock: clock.clone(), pause: pause.clone() };
         let client = Client::new(Arc::new(Recording::new(backend, index, &cluster.recorder)), cluster.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
 

@@ -22,7 +22,7 @@ use sdk::remote::ClientSettings;
 
 pub use self::builder::ProcessBuilder;
 use self::supervised::{Borrowed, RETURNED, Supervised};
-use super::chaos;
+use super::chaos::{self, Caller};
 
 /// A cluster of copies of your program, which a test can kill, freeze and partition.
 ///
@@ -47,8 +47,9 @@ use super::chaos;
 /// The processes and their children end when the cluster is dropped, and also if the test process is interrupted or
 /// killed. Only a process that leaves its process group, as a daemon does, can outlive the test.
 ///
-/// A copy that exits because of a fault, such as a leader that has lost its leadership, is restarted. Any other exit
-/// fails the test, and so does an abort or an exit that follows a panic, even during a fault.
+/// A copy that exits because of a fault, such as a leader that has lost its leadership, is restarted, with a warning
+/// if it has exited with a failure. Any other exit fails the test, and so does an abort, an uncaught assertion or an
+/// exit that follows a panic, even during a fault.
 ///
 /// A test that fails shows the faults in their order, and the directory with the logs. The logs stay under
 /// `target/tmp` until the test runs again. After a panic, the data directories stay, too.
@@ -178,8 +179,37 @@ impl ProcessCluster {
     /// [`StartError`] if a process crashes, exits without a fault or fails to shut down, if the cluster does not
     /// recover in time, if the workload hangs, or if none of the schedule's faults is possible.
     pub async fn run(&mut self, chaos: Chaos, workload: impl AsyncFnMut(u64)) -> Result<(), StartError> {
+        self.run_beside(chaos, |caller| caller.repeat(workload)).await
+    }
+
+    /// Does the same as [`run`](Self::run), but keeps `concurrency` calls in progress, so that work continues while
+    /// some calls wait for the victim of a fault. Returns the outcomes of all calls, each at the index of its number.
+    /// The calls share one task, so they must not block.
+    ///
+    /// # Errors
+    ///
+    /// See [`run`](Self::run).
+    ///
+    /// # Panics
+    ///
+    /// If `concurrency` is zero.
+    pub async fn run_concurrently<O>(
+        &mut self,
+        chaos: Chaos,
+        concurrency: usize,
+        workload: impl AsyncFn(u64) -> O,
+    ) -> Result<Vec<O>, StartError> {
+        assert!(concurrency > 0, "a workload needs a concurrency of at least 1");
+        self.run_beside(chaos, |caller| caller.repeat_concurrently(concurrency, workload)).await
+    }
+
+    async fn run_beside<F: Future>(
+        &mut self,
+        chaos: Chaos,
+        work: impl FnOnce(Caller) -> F,
+    ) -> Result<F::Output, StartError> {
         let testbed = self.testbed.take().expect(RETURNED);
-        chaos::run(testbed, |testbed| self.testbed.put_back(testbed), chaos, workload).await
+        chaos::run(testbed, |testbed| self.testbed.put_back(testbed), chaos, work).await
     }
 
     /// Kills a node with SIGKILL, and waits until its process has ended.
@@ -280,7 +310,7 @@ impl ProcessCluster {
         self.testbed.borrow().get().heal().unwrap_or_else(|error| panic!("{}", error.message));
     }
 
-    /// Stalls, delays, resets or restores the connections of one copy through its [proxies](ProcessBuilder::proxy).
+    /// Disturbs or restores the connections of one copy through its [proxies](ProcessBuilder::proxy).
     ///
     /// # Panics
     ///

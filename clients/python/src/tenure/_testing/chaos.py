@@ -2,15 +2,15 @@
 
 The *workload* is a function of the test, and the *schedule* is a random sequence of faults that follows from a seed.
 The process ``tenure dev``, which ``Dev`` controls, injects the faults, so they continue even while a call of the
-workload blocks. The test's thread calls the workload. A second thread waits for the end of the schedule, and then
-interrupts the last call if it hangs. The ``Timeline`` is the log of events that a failed test prints.
+workload blocks. The test's thread calls the workload, and so does one more thread for each further concurrent call.
+Another thread waits for the end of the schedule, and then interrupts the calls that hang. The ``Timeline`` is the log
+of events that a failed test prints.
 """
 
 from __future__ import annotations
 
-import bisect
 import inspect
-import itertools
+import math
 import os
 import random
 import signal
@@ -18,13 +18,13 @@ import sys
 import threading
 import time
 import traceback
-import warnings
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
 from ..errors import TenureError
+from . import POLL
 from .dev import Dev
 from .timeline import Timeline
 
@@ -39,69 +39,103 @@ class InjectedFault:
     nodes: list[int]
     #: True if it has killed these nodes and their programs, so that they could not finish their requests.
     is_crash: bool
-    #: The numbers of the workload's calls that overlap with it.
+    #: The workload's calls, from the oldest that was in progress at the injection to the last that began before the
+    #: fault was undone. So they include none that a killed copy has served after its restart.
     calls: range
-    #: Its beginning and its end, as :func:`time.time` counts.
+    #: The times of its injection and of the recovery, as :func:`time.time` counts.
     began: float
     ended: float
+
+
+@dataclass
+class _Call:
+    began: float
+    ended: float = math.inf
 
 
 def run(
     dev: Dev,
     timeline: Timeline,
     workload: Callable[[int], object],
+    concurrency: int,
     duration: float,
     seed: int | None,
     faults: Iterable[str],
-) -> list[InjectedFault]:
-    """Call the workload until the schedule has ended, and return the faults."""
+) -> tuple[list[InjectedFault], list[str]]:
+    """Call the workload until the schedule has ended. Print the report, and return the faults and the situations."""
     seed = _seed_from_environment() if seed is None else seed
     command = " ".join(["chaos", f"{round(duration * 1000)}ms", str(seed), *" ".join(faults).split()])
-    # The time at which each call of the workload began.
-    call_starts: list[float] = []
-    schedule_warnings: list[str] = []
+    calls: list[_Call] = []
+    failures: list[BaseException] = []
+    report: list[str] = []
     timeline.note(f"to repeat this schedule, set TENURE_SEED={seed}")
 
     def note(line: dict[str, Any]) -> None:
-        timeline.note(f"{line['event']}, at call {max(len(call_starts) - 1, 0)}")
-        if line.get("is_warning"):
-            schedule_warnings.append(line["event"])
+        if line["is_report"]:
+            report.append(line["event"])
+        else:
+            first, *log = line["event"].split("\n")
+            timeline.note("\n".join([f"{first}, at call {max(len(calls) - 1, 0)}", *log]))
 
-    def stop_if_hung(caller: int) -> None:
+    def fail(error: BaseException) -> None:
+        # The schedule would continue for minutes, and the test has failed already.
+        failures.append(error)
+        dev.interrupt()
+
+    def call_repeatedly() -> None:
+        try:
+            while not schedule.done() and not failures:
+                with numbering:
+                    number, call = len(calls), _Call(time.time())
+                    calls.append(call)
+                _check_has_run(workload(number))
+                call.ended = time.time()
+        except BaseException as error:
+            fail(error)
+
+    def stop_if_hung() -> None:
         if workload_ended.wait(LAST_CALL):
             return
-        has_hung.set()
-        timeline.note(f"{_HUNG}; it is at:\n{''.join(traceback.format_stack(sys._current_frames()[caller]))}")
+        frames = sys._current_frames()
+        stacks = ["".join(traceback.format_stack(frames[it.ident])) for it in [own, *others] if it.ident in frames]
+        timeline.note(f"{_HUNG}; its threads are at:\n" + "\n".join(stacks))
         timeline.print()
         # Stopping the cluster ends a call that waits for a copy of the program under test. Any other call can be
         # interrupted only in the main thread.
-        dev.interrupt()
-        if not workload_ended.wait(INTERRUPT_AFTER) and caller == threading.main_thread().ident:
-            signal.pthread_kill(caller, signal.SIGINT)
+        fail(TenureError(_HUNG))
+        if not workload_ended.wait(INTERRUPT_AFTER) and own is threading.main_thread() and own.ident:
+            signal.pthread_kill(own.ident, signal.SIGINT)
 
-    workload_ended, has_hung = threading.Event(), threading.Event()
+    numbering, workload_ended, own = threading.Lock(), threading.Event(), threading.current_thread()
+    others = [threading.Thread(target=call_repeatedly, daemon=True) for _ in range(concurrency - 1)]
     # The pool has one thread, so `stop_if_hung` begins only when the schedule has ended.
-    with ThreadPoolExecutor(1, thread_name_prefix="tenure-chaos") as thread:
-        schedule = thread.submit(dev.order, command, note)
-        thread.submit(stop_if_hung, threading.get_ident())
+    with ThreadPoolExecutor(1, thread_name_prefix="tenure-chaos") as pool:
+        schedule = pool.submit(dev.order, command, note)
+        pool.submit(stop_if_hung)
         try:
-            for number in itertools.takewhile(lambda _: not schedule.done(), itertools.count()):
-                call_starts.append(time.time())
-                _check_has_run(workload(number))
-        except BaseException:
-            # The schedule would continue for a minute, and the test has failed already.
-            dev.interrupt()
-            if not has_hung.is_set():
-                raise
+            for thread in others:
+                thread.start()
+            call_repeatedly()
+            for thread in others:
+                while thread.is_alive() and not failures:
+                    thread.join(POLL)
+        except BaseException as error:
+            fail(error)
         finally:
             workload_ended.set()
-    if has_hung.is_set():
-        raise TenureError(_HUNG)
-    injected = [_injected(fault, call_starts) for fault in schedule.result()["faults"]]
-    # Only a failed test shows its timeline.
-    for text in schedule_warnings:
-        warnings.warn(text, RuntimeWarning, stacklevel=3)
-    return injected
+    if failures:
+        raise failures[0]
+
+    reply, injected, counts = schedule.result(), [], []
+    for fault in reply["faults"]:
+        began, undone, ended = (fault[f"{event}_ms"] / 1000 for event in ("began", "undone", "ended"))
+        during = [number for number, call in enumerate(calls) if call.began <= undone and call.ended >= began]
+        numbers = range(during[0], during[-1] + 1) if during else range(0)
+        nodes = [int(name.removeprefix("n")) - 1 for name in fault["nodes"]]
+        injected.append(InjectedFault(fault["fault"], nodes, fault["is_crash"], numbers, began, ended))
+        counts.append(f"{len(during):6} calls during: {fault['fault']} {' '.join(fault['nodes'])}")
+    print("".join(f"tenure: {line}\n" for line in [*counts, *report]), end="", file=sys.stderr, flush=True)
+    return injected, reply["situations"]
 
 
 def _check_has_run(result: object) -> None:
@@ -119,14 +153,6 @@ def _seed_from_environment() -> int:
         raise ValueError(f"TENURE_SEED must be a number, not {text!r}")
     # A test may have seeded the global generator.
     return int(text) if text else random.SystemRandom().getrandbits(32)
-
-
-def _injected(fault: dict[str, Any], call_starts: list[float]) -> InjectedFault:
-    began, ended = fault["began_ms"] / 1000, fault["ended_ms"] / 1000
-    # From the call that was running when the fault began, to the last call that began before the fault ended.
-    calls = range(max(bisect.bisect(call_starts, began) - 1, 0), bisect.bisect(call_starts, ended))
-    nodes = [int(name.removeprefix("n")) - 1 for name in fault["nodes"]]
-    return InjectedFault(fault["fault"], nodes, fault["is_crash"], calls, began, ended)
 
 
 #: Time in seconds that the last call of the workload may take after the schedule.

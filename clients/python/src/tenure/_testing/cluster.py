@@ -120,6 +120,8 @@ class Cluster(Client):
         if not self._dev.has_failed:
             self.faults._end()
             self._dev.order("end")
+            # The test's `with` statement is above `cluster` and its context manager.
+            self._dev.give_warnings(stacklevel=4)
 
     def _report_failure(self) -> None:
         """Print the faults, and keep the logs."""

@@ -15,6 +15,7 @@ import sysconfig
 import tempfile
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -55,6 +56,7 @@ class Dev:
         #: True if an order has failed, or was interrupted.
         self.has_failed = False
         self._log = log
+        self._warnings: list[str] = []
         with open(log, "wb") as file:
             pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
             # `Tied` starts a child process that gets SIGTERM if this process dies.
@@ -100,10 +102,16 @@ class Dev:
                     on_event(reply)
                 else:
                     self._unconfirmed -= 1
+                    self._warnings += reply["warnings"]
         if not reply["ok"]:
             self.has_failed = True
             raise TenureError("\n    ".join([f"`{order}` failed: {reply['error']}", *reply.get("causes", ())]))
         return reply
+
+    def give_warnings(self, stacklevel: int) -> None:
+        """Give each warning that the replies have carried as a :class:`RuntimeWarning`."""
+        while self._warnings:
+            warnings.warn(self._warnings.pop(0), RuntimeWarning, stacklevel=stacklevel + 1)
 
     def keep_logs(self) -> Path:
         """Copy the logs to a directory that outlives the cluster, and return it."""

@@ -28,6 +28,8 @@ class Faults:
     """
 
     def __init__(self, dev: Dev, http: Transport, timeline: Timeline) -> None:
+        #: The situations that have occurred in the last :meth:`run`, such as ``"unknown-outcome"``.
+        self.situations: list[str] = []
         self._dev = dev
         self._http = http
         self._timeline = timeline
@@ -52,11 +54,15 @@ class Faults:
         self,
         workload: Callable[[int], object],
         *,
+        concurrency: int = 1,
         duration: float = 30.0,
         seed: int | None = None,
         faults: Iterable[str] = (),
     ) -> list[InjectedFault]:
         """Call ``workload`` with 0, 1, 2 and so on under a schedule of faults, and return the faults in their order.
+
+        ``concurrency`` threads make the calls, so that work continues while some calls wait for the victim of a fault.
+        The run ends with a report on stderr, and sets :attr:`situations`.
 
         The schedule lasts for at least ``duration`` seconds, and until each of the ``faults`` has occurred. By default,
         these are all faults of ``tenure dev --chaos``. The default seed is ``TENURE_SEED``, or else random.
@@ -64,13 +70,17 @@ class Faults:
         Errors are normal during a fault, so the workload should catch them and record its outcomes. An exception from
         the workload stops the cluster. Raises :class:`tenure.TenureError` if a copy of the program crashes, exits
         without a fault or fails to shut down, if the cluster does not recover, if it cannot have one of the ``faults``,
-        or if the schedule has disturbed a proxy that no copy uses. Gives a :class:`RuntimeWarning` if a long fault was
-        too short to take a lock or a leadership from its holder.
+        or if the schedule has disturbed a proxy that no copy uses. Gives a :class:`RuntimeWarning` if a copy has exited
+        with a failure during a fault, if a long fault has caused no failover, or if few situations have occurred.
         """
         if inspect.iscoroutinefunction(workload):
             raise TypeError("the workload must be an ordinary function; let it call asyncio.run()")
+        if concurrency < 1:
+            raise ValueError(f"`concurrency` is {concurrency}, but must be at least 1")
         names = [faults] if isinstance(faults, str) else faults
-        return chaos.run(self._dev, self._timeline, workload, duration, seed, names)
+        injected, self.situations = chaos.run(self._dev, self._timeline, workload, concurrency, duration, seed, names)
+        self._dev.give_warnings(stacklevel=2)
+        return injected
 
     def kill(self, node: int) -> None:
         """Kill a node with SIGKILL. It stays down until :meth:`restart` or :meth:`recover`."""

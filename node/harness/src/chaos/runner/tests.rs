@@ -1,26 +1,47 @@
-//! Tests of the runner, on a model of a cluster in which no time passes.
+//! Tests of the runner, on a model of a cluster in which time is only counted.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use platform::switches::Switches;
+use protocol::{Fence, Profile, Revision};
+use tempfile::TempDir;
 
 use super::*;
+use crate::ProxyState;
+use crate::chaos::{ProcessId, Timeline};
 
-/// Three nodes with leaders that lose their roles when they are paused or shut down.
+/// Three nodes with elections, whose leaders lose their roles when they are shut down, or paused beyond their sessions.
 struct Model {
     timeline: Timeline,
+    folder: TempDir,
+    time: Duration,
+    revision: u64,
     stopped: BTreeSet<usize>,
     cuts: BTreeSet<(usize, usize)>,
-    /// The node and the fencing token of each leader.
-    leaders: Vec<(usize, u64)>,
+    /// The node that is paused, and the time since when.
+    paused: Option<(usize, Duration)>,
+    /// The number of restarts of each node.
+    restarts: [u32; 3],
+    /// The candidates of each election, beginning with its leader, and the leader's fencing token.
+    elections: Vec<(VecDeque<usize>, u64)>,
+    /// True if the elections are locks.
+    has_lasting_locks: bool,
     knows_nodes: bool,
     voters: Vec<usize>,
-    /// The node that holds a new lock after every seventh wait.
-    brief_holder: Option<usize>,
+    /// The nodes that get brief work after every seventh wait, and the grants of that work.
+    workers: Vec<(usize, Held)>,
+    work: Vec<(usize, Held, u64)>,
     waits: u64,
-    paused: Option<usize>,
-    /// True if that node was paused with its lock until the session had expired.
-    has_lost_brief_lock: bool,
-    /// The node that becomes the leader when the first pause ends.
+    /// The node that becomes a leader when the first pause ends.
     late_leader: Option<usize>,
+    /// True if the program writes, watches and uses a database.
+    uses_everything: bool,
+    proxies: [ProxyState; 3],
     /// For each shutdown, true if it has hit a leader.
     shutdowns: Vec<bool>,
+    /// The time at which each cut began, and the time of each kill.
+    cut_times: Vec<Duration>,
+    kill_times: Vec<Duration>,
     /// The time to live of all sessions.
     ttl: Duration,
     /// The longest single wait of the runner.
@@ -29,34 +50,61 @@ struct Model {
 
 impl Model {
     fn led_by(nodes: &[usize]) -> Self {
-        let (stopped, cuts) = Default::default();
-        let (timeline, leaders) = (Timeline::new(|_, _, _| {}), nodes.iter().copied().zip(1..).collect());
         Self {
-            timeline,
-            stopped,
-            cuts,
-            leaders,
+            timeline: Timeline::new(|_, _, _| {}),
+            folder: tempfile::tempdir().unwrap(),
+            time: Duration::ZERO,
+            revision: 10,
+            stopped: BTreeSet::new(),
+            cuts: BTreeSet::new(),
+            paused: None,
+            restarts: [0; 3],
+            elections: nodes.iter().map(|node| candidates(*node)).zip(1..).collect(),
+            has_lasting_locks: false,
             knows_nodes: true,
             voters: vec![0, 1, 2],
-            late_leader: None,
-            shutdowns: Vec::new(),
-            brief_holder: None,
+            workers: Vec::new(),
+            work: Vec::new(),
             waits: 0,
-            paused: None,
-            has_lost_brief_lock: false,
+            late_leader: None,
+            uses_everything: false,
+            proxies: [ProxyState::Open; 3],
+            shutdowns: Vec::new(),
+            cut_times: Vec::new(),
+            kill_times: Vec::new(),
             ttl: Profile::LAN.application_session(),
             longest_wait: Duration::ZERO,
         }
     }
 
-    fn brief_lock(&self) -> Option<(usize, u64)> {
-        self.brief_holder.filter(|_| self.waits % 7 == 3).map(|node| (node, 1_000 + self.waits))
+    /// Returns a service that can meet every situation.
+    fn busy() -> Self {
+        let workers = (0..3).flat_map(|node| [(node, Held::Task), (node, Held::Lock("lock stock".into()))]).collect();
+        Self { workers, uses_everything: true, ..Self::led_by(&[1]) }
     }
 
-    /// Passes the roles of a node to the next node.
+    /// Ends the grants of a node, which campaigns again.
     fn depose(&mut self, node: usize) {
-        for leader in self.leaders.iter_mut().filter(|leader| leader.0 == node) {
-            *leader = ((node + 1) % 3, leader.1 + 100);
+        self.work.retain(|grant| grant.0 != node);
+        for (candidates, fence) in &mut self.elections {
+            if candidates[0] == node {
+                self.revision += 1;
+                *fence = self.revision;
+            }
+            candidates.retain(|candidate| *candidate != node);
+            candidates.push_back(node);
+        }
+    }
+
+    /// Does what the client of a node does with its switches.
+    fn report(&self, node: usize) {
+        let switches = self.switches(node);
+        if switches.get(Switch::HoldResponses).is_some() {
+            switches.set(Switch::WriteWaited, 1);
+            switches.set(Switch::ResponseLost, 1);
+        }
+        if switches.get(Switch::ForgetChanges).is_some() {
+            switches.set(Switch::WatchGap, 1);
         }
     }
 
@@ -66,17 +114,25 @@ impl Model {
         self.timeline.faults().into_iter().map(|fault| fault.nodes).collect()
     }
 
-    /// Runs a schedule, and returns its warnings.
-    async fn warnings(&mut self, chaos: &Chaos) -> Vec<String> {
-        let (sender, warnings) = std::sync::mpsc::channel();
+    /// Runs a schedule, and returns its lines of one kind.
+    async fn lines(&mut self, chaos: &Chaos, wanted: Event) -> Vec<String> {
+        let (sender, lines) = std::sync::mpsc::channel();
         self.timeline = Timeline::new(move |_, event, text| {
-            if event == Event::Warning {
+            if event == wanted {
                 sender.send(text.to_owned()).unwrap();
             }
         });
         run(self, chaos, Duration::ZERO).await.unwrap();
-        warnings.try_iter().collect()
+        lines.try_iter().collect()
     }
+}
+
+fn candidates(leader: usize) -> VecDeque<usize> {
+    (0..3).map(|offset| (leader + offset) % 3).collect()
+}
+
+fn only(fault: Fault) -> Chaos {
+    Chaos::seeded(Duration::ZERO, 0).faults([fault])
 }
 
 impl Target for Model {
@@ -97,18 +153,35 @@ impl Target for Model {
     }
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
-        let ttl = self.ttl;
-        let holder = |&(node, fence)| Holder { node: self.knows_nodes.then_some(node), role: Some(Fence(fence)), ttl };
-        let brief_lock = self.brief_lock();
-        Ok(self.leaders.iter().chain(&brief_lock).map(holder).collect())
+        let role = if self.has_lasting_locks { Held::Lock } else { Held::Leadership };
+        let elections = self.elections.iter().enumerate();
+        let leaders = elections.map(|(number, (candidates, fence))| (candidates[0], role(number.to_string()), *fence));
+        let holder = |(node, held, fence): (usize, Held, u64)| Holder {
+            node: self.knows_nodes.then_some(node),
+            process: ProcessId::Client(Some(node as u32 + 10 * self.restarts[node])),
+            held,
+            fence: Fence(fence),
+            ttl: self.ttl,
+        };
+        Ok(leaders.chain(self.work.iter().cloned()).map(holder).collect())
+    }
+
+    async fn revision(&self) -> Result<Revision, Error> {
+        Ok(Revision(self.revision))
+    }
+
+    fn switches(&self, node: usize) -> Switches {
+        Switches::new(self.folder.path().join(node.to_string()))
     }
 
     fn kill(&mut self, nodes: &[usize]) {
         self.stopped.extend(nodes);
+        self.kill_times.push(self.time);
+        nodes.iter().for_each(|node| self.restarts[*node] += 1);
     }
 
     async fn shutdown(&mut self, node: usize) -> Result<(), Diagnostic> {
-        self.shutdowns.push(self.leaders.iter().any(|leader| leader.0 == node));
+        self.shutdowns.push(self.elections.iter().any(|(candidates, _)| candidates[0] == node));
         self.depose(node);
         self.kill(&[node]);
         Ok(())
@@ -120,25 +193,45 @@ impl Target for Model {
     }
 
     fn pause(&mut self, node: usize) {
-        self.paused = Some(node);
-        self.depose(node);
+        self.paused = Some((node, self.time));
     }
 
     fn resume(&mut self, _: usize) {
         self.paused = None;
-        self.leaders.extend(self.late_leader.take().zip(Some(1)));
+        self.elections.extend(self.late_leader.take().map(candidates).zip(Some(1)));
     }
 
     fn set_cut(&mut self, (one, other): (usize, usize), is_cut: bool) -> Result<bool, Diagnostic> {
         let pair = (one.min(other), one.max(other));
+        self.cut_times.extend(is_cut.then_some(self.time));
         Ok(if is_cut { !self.cuts.insert(pair) } else { self.cuts.remove(&pair) })
     }
 
+    fn has_proxies(&self) -> bool {
+        self.uses_everything
+    }
+
+    fn set_proxies(&mut self, node: usize, state: ProxyState) -> ProxyState {
+        std::mem::replace(&mut self.proxies[node], state)
+    }
+
     async fn wait(&mut self, duration: Duration) -> Result<(), Diagnostic> {
-        let is_frozen_with_lock = self.brief_lock().is_some() && self.paused == self.brief_holder;
-        self.has_lost_brief_lock |= is_frozen_with_lock && duration > Profile::LAN.application_session();
-        self.waits += 1;
+        (self.time, self.waits) = (self.time + duration, self.waits + 1);
         self.longest_wait = self.longest_wait.max(duration);
+        let paused = self.paused.map(|(node, _)| node);
+        self.work.retain(|grant| Some(grant.0) == paused);
+        for (node, held) in &self.workers {
+            if self.waits % 7 == 3 && Some(*node) != paused {
+                self.revision += 1;
+                self.work.push((*node, held.clone(), self.revision));
+            }
+        }
+        if let Some((node, since)) = self.paused
+            && self.time - since > self.ttl
+        {
+            self.depose(node);
+        }
+        (0..3).filter(|_| self.uses_everything).for_each(|node| self.report(node));
         Ok(())
     }
 
@@ -148,13 +241,48 @@ impl Target for Model {
 }
 
 #[tokio::test]
-async fn the_first_pause_hits_each_leader_once() {
+async fn a_default_run_reaches_every_situation_in_less_than_three_minutes_and_undoes_everything() {
     for seed in 0..20 {
-        assert_eq!(Model::led_by(&[1]).victims(&[Fault::Pause], seed).await, [[1]]);
-        let mut victims = Model::led_by(&[0, 2, 2]).victims(&[Fault::Pause], seed).await;
-        victims.sort();
-        assert_eq!(victims, [[0], [2]]);
+        let mut model = Model { waits: seed, ..Model::busy() };
+        let report = model.lines(&Chaos::seeded(Duration::from_secs(30), seed), Event::Report).await;
+        assert_eq!(model.timeline.situations(), Situation::ALL);
+        assert_eq!(Vec::from_iter(report.iter().map(|line| line.starts_with("reached:"))), [true; 7], "{report:?}");
+        // The rest of four minutes is for restarts and recoveries, which take no time in the model.
+        assert!(model.time < Duration::from_secs(160), "{:?}", model.time);
+        assert_eq!(model.proxies, [ProxyState::Open; 3]);
+        assert!((0..3).all(|node| Switch::ALL.iter().all(|switch| model.switches(node).get(*switch).is_none())));
     }
+}
+
+#[tokio::test]
+async fn a_default_run_that_reaches_few_situations_says_so() {
+    let chaos = Chaos::seeded(Duration::ZERO, 0);
+    let warnings = Model::led_by(&[]).lines(&chaos, Event::Warning).await;
+    assert!(warnings.len() == 1 && warnings[0].contains("only 0 of 6 situations"), "{warnings:?}");
+    assert!(!Model::busy().lines(&chaos, Event::Warning).await.concat().contains("situations"));
+    let report = Model::led_by(&[0]).lines(&only(Fault::Pause), Event::Report).await;
+    assert_eq!(Vec::from_iter(report.iter().map(|line| line.starts_with("reached:"))), [true, true, false, false]);
+}
+
+#[tokio::test]
+async fn the_first_pauses_follow_the_leadership_until_it_has_gone_round() {
+    for seed in 0..20 {
+        for has_lasting_locks in [false, true] {
+            let mut model = Model { has_lasting_locks, ..Model::led_by(&[1]) };
+            assert_eq!(model.victims(&[Fault::Pause], seed).await, [[1], [2], [0]]);
+            assert_eq!(model.timeline.situations(), [Situation::PausedHolder, Situation::ReturningLeader]);
+        }
+        assert_eq!(Model::led_by(&[0, 2, 2]).victims(&[Fault::Pause], seed).await, [[0], [1], [2]]);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_was_restarted_does_not_count_as_returning() {
+    let mut model = Model::led_by(&[1]);
+    let chaos = Chaos::seeded(Duration::from_secs(600), 0).faults([Fault::Shutdown, Fault::Slow]);
+    run(&mut model, &chaos, Duration::ZERO).await.unwrap();
+    assert!(model.shutdowns.iter().filter(|has_hit_leader| **has_hit_leader).count() > 3);
+    assert_eq!(model.timeline.situations(), []);
 }
 
 #[tokio::test]
@@ -165,31 +293,33 @@ async fn the_first_shutdown_hits_the_leader_and_then_a_follower() {
             model.victims(faults, seed).await;
             assert_eq!(model.shutdowns, [true, false]);
         }
-        let mut model = Model { knows_nodes: false, ..Model::led_by(&[1]) };
-        model.victims(&[Fault::Shutdown], seed).await;
-        assert!(model.shutdowns.contains(&true));
     }
 }
 
 #[tokio::test]
-async fn a_schedule_of_shutdowns_pauses_no_holder_of_a_brief_lock() {
-    let mut model = Model { brief_holder: Some(2), ..Model::led_by(&[]) };
-    model.victims(&[Fault::Shutdown], 0).await;
-    assert!(!model.has_lost_brief_lock && !model.shutdowns.is_empty());
-}
-
-#[tokio::test]
-async fn a_leader_whose_node_is_unknown_is_found_by_trying_the_nodes() {
-    for seed in 0..20 {
-        let victims = Model { knows_nodes: false, ..Model::led_by(&[1]) }.victims(&[Fault::Pause], seed).await;
-        assert_eq!(victims.iter().position(|nodes| *nodes == [1]), Some(victims.len() - 1));
+async fn all_copies_take_their_turns_if_the_node_of_the_leader_is_unknown() {
+    for (seed, fault) in (0..20).zip([Fault::Pause, Fault::Shutdown].into_iter().cycle()) {
+        let mut victims = Model { knows_nodes: false, ..Model::led_by(&[1]) }.victims(&[fault], seed).await;
+        victims.sort();
+        assert_eq!(victims, [[0], [1], [2]]);
     }
 }
 
 #[tokio::test]
 async fn the_first_pause_is_repeated_for_a_leader_that_comes_late() {
     let victims = Model { late_leader: Some(2), ..Model::led_by(&[]) }.victims(&[Fault::Pause], 0).await;
-    assert_eq!(victims[1..], [[2]]);
+    assert_eq!(victims[1..], [[2], [0], [1]]);
+    assert_eq!(Model::led_by(&[]).victims(&[Fault::Pause], 0).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_pause_waits_until_its_victim_has_a_brief_lock_or_a_task() {
+    let kinds = [(Held::Lock("lock stock".into()), Situation::PausedHolder), (Held::Task, Situation::LostLease)];
+    for (seed, (held, situation)) in (0..28).zip(kinds.into_iter().cycle()) {
+        let mut model = Model { workers: vec![(2, held)], waits: seed / 2, ..Model::led_by(&[]) };
+        assert_eq!(model.victims(&[Fault::Pause], seed).await, [[2]]);
+        assert_eq!(model.timeline.situations(), [situation]);
+    }
 }
 
 #[tokio::test]
@@ -198,6 +328,14 @@ async fn a_leader_is_cut_off_and_survives_the_crash_of_a_majority() {
         assert_eq!(Model::led_by(&[2]).victims(&[Fault::PartitionedRestart], seed).await, [[2]]);
         assert_eq!(Model::led_by(&[2]).victims(&[Fault::KillMajority], seed).await, [[0, 1]]);
     }
+}
+
+#[tokio::test]
+async fn a_partitioned_copy_crashes_in_the_middle_of_its_partition() {
+    let mut model = Model::busy();
+    model.victims(&[Fault::PartitionedRestart], 0).await;
+    assert_eq!(model.kill_times, [model.cut_times[0] + Duration::from_millis(7_500)]);
+    assert!(model.timeline.situations().contains(&Situation::CrashWithWrites));
 }
 
 #[tokio::test]
@@ -225,26 +363,13 @@ async fn the_crash_of_a_majority_includes_the_only_voter() {
 }
 
 #[tokio::test]
-async fn the_opening_pauses_a_brief_holder_twice_with_or_without_a_leader() {
-    for seed in 0..20 {
-        for leaders in [vec![], vec![0]] {
-            let mut model = Model { brief_holder: Some(2), waits: seed, ..Model::led_by(&leaders) };
-            let victims = model.victims(&[Fault::Pause], seed).await;
-            assert!(model.has_lost_brief_lock && victims.len() == leaders.len() + 2, "{victims:?}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_long_fault_grows_by_the_excess_of_its_holders_session() {
-    for fault in [Fault::Pause, Fault::Partition, Fault::KillMajority, Fault::PartitionedRestart] {
-        let chaos = Chaos::seeded(Duration::ZERO, 0).faults([fault]);
-        let drawn = chaos.schedule(vec![0, 1, 2], Profile::LAN, false).map(|round| round.duration).max().unwrap();
-        for (ttl, excess) in [(1, 0), (6, 0), (30, 24), (3_600, 54)] {
+async fn the_long_faults_grow_with_the_longest_session() {
+    for fault in [Fault::Pause, Fault::Partition, Fault::KillMajority] {
+        for (ttl, length) in [(1, 15_000), (6, 15_000), (30, 33_500), (3_600, 63_500)] {
             for knows_nodes in [true, false] {
                 let mut model = Model { ttl: Duration::from_secs(ttl), knows_nodes, ..Model::led_by(&[1]) };
-                let warnings = model.warnings(&chaos).await;
-                assert_eq!(model.longest_wait, drawn + Duration::from_secs(excess), "{fault:?}");
+                let warnings = model.lines(&only(fault), Event::Warning).await;
+                assert_eq!(model.longest_wait, Duration::from_millis(length), "{fault:?}");
                 assert_eq!(warnings.iter().any(|it| it.contains("at most 60 s")), ttl > 60, "{warnings:?}");
             }
         }
@@ -252,41 +377,47 @@ async fn a_long_fault_grows_by_the_excess_of_its_holders_session() {
 }
 
 #[tokio::test]
-async fn the_pause_of_a_brief_holder_outlasts_its_session() {
-    let mut model = Model { ttl: Duration::from_secs(30), brief_holder: Some(2), ..Model::led_by(&[]) };
-    model.victims(&[Fault::Pause], 0).await;
-    assert!(model.longest_wait > model.ttl);
-}
-
-#[tokio::test]
 async fn a_duration_that_the_test_has_set_is_kept_with_a_warning() {
     let duration = Duration::from_secs(10);
-    let chaos = Chaos::seeded(Duration::ZERO, 0).faults([Fault::Pause]).fault_duration(duration..=duration);
     let mut model = Model { ttl: Duration::from_secs(30), ..Model::led_by(&[1]) };
-    let warnings = model.warnings(&chaos).await;
+    let warnings = model.lines(&only(Fault::Pause).fault_duration(duration..=duration), Event::Warning).await;
     assert_eq!(model.longest_wait, duration);
     assert!(warnings.len() == 1 && warnings[0].contains("fault_duration"), "{warnings:?}");
 }
 
 #[tokio::test]
 async fn a_leader_that_keeps_its_role_gives_a_warning() {
-    let only = |fault: Fault| Chaos::seeded(Duration::ZERO, 0).faults([fault]);
-    assert!(Model::led_by(&[1]).warnings(&only(Fault::Pause)).await.is_empty());
+    assert!(Model::led_by(&[1]).lines(&only(Fault::Pause), Event::Warning).await.is_empty());
     // A partition deposes no leader of the model.
-    let warnings = Model::led_by(&[1]).warnings(&only(Fault::Partition)).await;
+    let warnings = Model::led_by(&[1]).lines(&only(Fault::Partition), Event::Warning).await;
     assert!(warnings.len() == 1 && warnings[0].contains("has kept its role"), "{warnings:?}");
 }
 
 #[tokio::test]
 async fn a_named_fault_that_is_impossible_gives_a_warning() {
     for (faults, expected) in [(&[Fault::Kill, Fault::ProxyReset][..], Event::Warning), (Fault::ALL, Event::Note)] {
-        let (sender, events) = std::sync::mpsc::channel();
-        let timeline = Timeline::new(move |_, event, text| {
-            if text.contains("ProxyReset") {
-                sender.send(event).unwrap();
-            }
-        });
-        Model { timeline, ..Model::led_by(&[]) }.victims(faults, 0).await;
-        assert_eq!(Vec::from_iter(events.try_iter()), [expected]);
+        for event in [Event::Warning, Event::Note] {
+            let chaos = Chaos::seeded(Duration::ZERO, 0).faults(faults.to_vec());
+            let lines = Model::led_by(&[]).lines(&chaos, event).await;
+            assert_eq!(lines.concat().contains("ProxyReset"), event == expected, "{lines:?}");
+        }
     }
+}
+
+#[test]
+fn the_calls_of_a_fault_begin_with_the_oldest_in_progress_and_end_when_it_is_undone() {
+    let (sender, lines) = std::sync::mpsc::channel();
+    let timeline = Timeline::new(move |_, _, text| sender.send(text.to_owned()).unwrap());
+    let round = only(Fault::Kill).schedule(vec![0], Profile::LAN, false).next().unwrap();
+    assert_eq!([(); 4].map(|()| timeline.begin_call()), [0, 1, 2, 3]);
+    timeline.end_call(0);
+    timeline.end_call(2);
+    timeline.begin_fault(&round);
+    timeline.begin_call();
+    timeline.undo_fault(&round);
+    timeline.begin_call();
+    timeline.end_fault();
+    timeline.report(&[], false);
+    assert_eq!(timeline.faults()[0].calls, 1..=4);
+    assert_eq!(lines.try_iter().last(), Some(format!("     3 calls during: {round}")));
 }
