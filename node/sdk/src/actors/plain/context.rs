@@ -67,7 +67,7 @@ impl ActorCx {
     }
 
     /// Returns the condition under which a transaction on Tenure's keys succeeds only while this node may run the actor.
-    /// It does not tell two instances on the same node apart.
+    /// It stays true after this instance has ended, for as long as the node holds the actor's shard.
     ///
     /// ```no_run
     /// # use tenure::actor::ActorCx;
