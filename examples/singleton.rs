@@ -7,14 +7,13 @@
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
-use ractor_cluster::RactorClusterMessage;
 use tenure::prelude::*;
 use tenure::testing::TestCluster;
 
 /// Hands out growing tickets from its memory. The fencing token puts them above the tickets of all earlier instances.
 struct Tickets;
 
-#[derive(RactorClusterMessage)]
+#[derive(tenure::actor::Message)]
 enum Request {
     #[rpc]
     Next(RpcReplyPort<u128>),
