@@ -150,8 +150,9 @@ impl Backend for LocalBackend {
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         async {
             let status = tokio::time::timeout(TIMEOUT, self.status_reader.status()).await.ok().flatten()?;
-            // A node that does not store the log (`Part::Outside`) does not know the cluster version.
-            (status.part != Part::Outside).then_some(status.version)
+            // A node that does not store the log (`Part::Outside`) does not know the cluster version. Nor does a replica
+            // below the floor, because the cluster raises its version before it serves a request.
+            (status.part != Part::Outside && status.version >= Version::FLOOR).then_some(status.version)
         }
         .boxed()
     }
