@@ -363,7 +363,7 @@ impl HostedActor {
     }
 
     /// Settles the queued batches for which `is_due` is true, even if they have unhandled messages.
-    fn settle_if(&mut self, cx: &mut HostContext<'_>, is_due: impl Fn(&QueuedBatch, &HostedShard) -> bool) {
+    pub(super) fn settle_if(&mut self, cx: &mut HostContext<'_>, is_due: impl Fn(&QueuedBatch, &HostedShard) -> bool) {
         for batch in mem::take(&mut self.queue) {
             if is_due(&batch, cx.shard) { self.settle(batch, cx) } else { self.queue.push_back(batch) }
         }

@@ -20,8 +20,9 @@
 //! and starts no instance in that shard until the token arrives. The running instances keep their tokens, which stay
 //! valid as long as the grant.
 //!
-//! The host *quiesces* before its node shuts down: it refuses new work from other nodes, so that the running handlers
-//! can finish.
+//! The host *quiesces* before its node shuts down: it lets the running handlers finish, and returns all other work to
+//! the other nodes. Working off their batches could take minutes, because each nested call waits behind the messages
+//! that pile up at its sender meanwhile.
 //!
 //! # Invariants
 //!
@@ -124,16 +125,17 @@ impl ShardHost {
         match input {
             ShardHostInput::Holding(holding) => self.on_holding(now, &holding),
             ShardHostInput::Token { grant, token } => self.on_token(now, grant, token),
-            ShardHostInput::Quiesce(node) => self.quiescing_node = Some(node),
+            ShardHostInput::Quiesce(node) => {
+                self.quiescing_node = Some(node);
+                self.update_all(now, |_, _| {});
+            }
             ShardHostInput::Reopen => self.quiescing_node = None,
             ShardHostInput::Close => self.close(now),
             ShardHostInput::Abort => {
                 (self.is_closed, self.is_aborted) = (true, true);
                 self.feeds.end_all(&mut self.responses);
                 self.shards.values_mut().for_each(|shard| shard.revoked_at = shard.revoked_at.or(Some(now)));
-                Vec::from_iter(self.actors.keys().cloned())
-                    .iter()
-                    .for_each(|key| self.update(now, key, HostedActor::abort));
+                self.update_all(now, HostedActor::abort);
             }
             ShardHostInput::Request(from, Request::Deliver(batch)) => {
                 self.responses.send(from, Response::Retry(batch.id))
@@ -232,7 +234,7 @@ impl ShardHost {
     #[must_use]
     pub fn has_quiesced(&self) -> bool {
         let mut batches = self.actors.values().flat_map(HostedActor::batches);
-        !batches.any(|batch| self.is_new_work(batch.from, batch.depth))
+        !batches.any(|batch| is_new_work(self.quiescing_node, batch.from, batch.depth))
     }
 
     /// Returns one of the actors that make no progress.
@@ -342,7 +344,7 @@ impl ShardHost {
     fn admit(&mut self, now: Nanos, from: Endpoint, batch: &Batch, depth: u8) -> Result<(), Response> {
         let HostSettings { shards, version, max_actors, .. } = self.settings;
         let number = shard_of(batch.key.as_bytes(), shards);
-        let is_refused = self.is_new_work(from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
+        let is_refused = is_new_work(self.quiescing_node, from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
         let may_accept = self.has_room_for(batch) && !is_refused;
 
         // The sender must have named a grant of this host for the key's shard. If that shard is revoked, `takes` also
@@ -381,12 +383,6 @@ impl ShardHost {
         self.bytes < TOTAL_BYTES || (has_no_backlog() && self.bytes < TOTAL_BYTES + reserves() * RESERVE_BYTES)
     }
 
-    /// Returns true if the host is quiescing, and such a batch does not belong to work that is in progress: it comes
-    /// from another node, and no handler waits for it.
-    fn is_new_work(&self, from: Endpoint, depth: u8) -> bool {
-        depth == 0 && self.quiescing_node.is_some_and(|own_node| own_node != from.node)
-    }
-
     /// Tells a sender which of its batches and calls the host does not know. A waiting sender asks four times per
     /// second, so expired calls need no timer.
     fn on_question(&mut self, now: Nanos, from: Endpoint, question: u64, mut ids: Vec<u64>) {
@@ -415,6 +411,9 @@ impl ShardHost {
         let cx =
             &mut HostContext { now, key, settings: &self.settings, shard, responses, feeds: &mut self.feeds, orders };
         change(actor, cx);
+        if self.quiescing_node.is_some() && !is_on(Bug::TakesWorkWhileQuiescing) {
+            actor.settle_if(cx, |batch, _| is_new_work(self.quiescing_node, batch.from, batch.depth));
+        }
         // If the change has spent the shard's token, ask for the next one. A revoked shard needs it, too, because its
         // handlers may still call its other keys.
         if cx.shard.is_token_spent && !was_spent && !self.is_closed {
@@ -438,6 +437,10 @@ impl ShardHost {
         }
     }
 
+    fn update_all(&mut self, now: Nanos, change: impl Fn(&mut HostedActor, &mut HostContext<'_>)) {
+        Vec::from_iter(self.actors.keys().cloned()).iter().for_each(|key| self.update(now, key, &change));
+    }
+
     /// Lets every key without an instance try to start one. `update` puts those that cannot back into `waiting`.
     fn start_waiting(&mut self, now: Nanos) {
         self.retry_at = None;
@@ -459,6 +462,12 @@ impl ShardHost {
         let HostSettings { idle_timeout, stop_timeout, .. } = self.settings;
         self.sweep_at = now + (idle_timeout.min(stop_timeout) / 4).clamp(SWEEP_MIN, SWEEP_MAX);
     }
+}
+
+/// Returns true if a host is quiescing, and such a batch does not belong to work that is in progress: it comes from
+/// another node, and no handler waits for it.
+fn is_new_work(quiescing_node: Option<NodeId>, from: Endpoint, depth: u8) -> bool {
+    depth == 0 && quiescing_node.is_some_and(|own_node| own_node != from.node)
 }
 
 /// The size of one actor's unsettled batches at which it gets no more, in bytes.

@@ -52,7 +52,7 @@ pub enum ShardHostInput {
         /// The token for the next instances.
         token: Fence,
     },
-    /// The node with this id is about to shut down. Accept only the messages that this node sends and the calls that
+    /// The node with this id is about to shut down. Begin only the messages that this node sends and the calls that
     /// handlers make, so that the present work comes to an end while all actors still run.
     Quiesce(NodeId),
     /// Undo `Quiesce`: accept all messages again.

@@ -26,6 +26,11 @@ fn no_seed_breaks_a_law() {
 }
 
 #[test]
+fn a_host_with_a_backlog_quiesces_in_time() {
+    lawful(240, Faults::All);
+}
+
+#[test]
 fn joins_drains_and_a_full_shutdown_lose_no_message() {
     for seed in 0..sized(15, 1000) {
         let counts = lawful(seed, Faults::None);

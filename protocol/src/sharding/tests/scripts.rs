@@ -498,6 +498,19 @@ fn a_quiescing_host_finishes_its_work_and_takes_only_calls_of_handlers() {
 }
 
 #[test]
+fn a_quiescing_host_returns_the_messages_that_it_has_not_begun() {
+    let mut script = Script::new(SETTINGS);
+    let (running, waiting) = (script.long_batch("a", &[false; 3]), script.batch("b"));
+    script.begin(&running);
+    assert_eq!(script.deliver(&waiting), [start(&waiting, waiting.fence, 0)]);
+    let quiesce = ShardHostInput::Quiesce(NodeId(SENDER.node.0 + 1));
+    assert_eq!(script.tell_host(quiesce), [response(Response::Retry(waiting.id))]);
+    let settled = Response::Settled { batch: running.id, done: 1, failed: vec![], is_moving: false };
+    assert_eq!(script.finish("a", MessageOutcome::Handled), [response(settled)]);
+    assert!(script.host.has_quiesced());
+}
+
+#[test]
 fn a_hurried_sender_fails_the_calls_of_handlers_that_no_host_takes() {
     let mut script = Script::new(SETTINGS);
     script.tell_sender(SenderInput::Placed(ShardPlacement::default()));
