@@ -68,9 +68,9 @@ impl ShardSet {
 
     /// Returns the number of shards that each member should hold, in the order of `members`.
     fn shares(&self, cordon_of: impl Fn(SessionId) -> Option<Cordon>) -> Vec<usize> {
-        let staying = || self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
-        let newest = staying().map(|(_, member)| member.version).max();
-        let mut eligible: Vec<_> = staying().filter(|(_, member)| Some(member.version) == newest).collect();
+        let staying = self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
+        let newest = self.version();
+        let mut eligible: Vec<_> = staying.filter(|(_, member)| Some(member.version) == newest).collect();
 
         // The cordoned members keep their shards, and `count` others remain.
         let (mut count, mut shares) = (self.count as usize, vec![0; self.members.len()]);
