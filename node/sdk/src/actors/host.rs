@@ -190,7 +190,7 @@ impl ActorHosts {
             }
             if matches!(hosted.driver, SessionDriver::Links(_)) {
                 let settings = KindSettings { version: hosted.version, host: Some((node.into(), hosted.shards)) };
-                let report = mismatch::report(client.clone(), hosted.kind.clone(), settings);
+                let report = mismatch::report(client.clone(), hosted.kind.clone(), settings, || true);
                 hosts.tasks.spawn(signals.leaving.clone().run_until_cancelled_owned(report).map(drop));
             }
             hosts.kinds.push(signals.clone());

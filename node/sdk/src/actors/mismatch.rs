@@ -8,12 +8,13 @@ use protocol::state::{ActorAction, ActorOperation, KindSettings, MISMATCH_KEEP, 
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
 
-/// Compares the settings with the hosts' settings at intervals, and reports them while they differ.
-pub(super) async fn report(client: Client, kind: SetId, settings: KindSettings) -> ! {
+/// Compares the settings with the hosts' settings at intervals, and reports them while they differ. It asks the cluster
+/// nothing while `may_differ` returns false.
+pub(super) async fn report(client: Client, kind: SetId, settings: KindSettings, may_differ: impl Fn() -> bool) -> ! {
     let client = client.timeout(INTERVAL);
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if look(&client, &kind, None).await.is_ok_and(|set| settings.differ_from(&set)) {
+        if may_differ() && look(&client, &kind, None).await.is_ok_and(|set| settings.differ_from(&set)) {
             let action = ActorAction::NoteMismatch(settings.clone());
             // A report that is lost, or that the client refuses below cluster version 12, is repeated.
             let _ = client.write(Operation::Actors(ActorOperation { kind: kind.clone(), action })).await;

@@ -385,8 +385,9 @@ impl EndSenderOnDrop {
     async fn run(self, client: Client, deliveries: Deliveries) {
         let outgoing = &*self.0;
         let settings = KindSettings { version: outgoing.version, host: None };
+        let has_other_version = || outgoing.state.lock().sender.check_version().is_err();
         tokio::select! {
-            never = mismatch::report(client.clone(), outgoing.set.clone(), settings) => match never {},
+            never = mismatch::report(client.clone(), outgoing.set.clone(), settings, has_other_version) => match never {},
             never = placement::follow(&client, &outgoing.set, |placement| outgoing.place(placement)) => match never {},
             never = outgoing.follow_version(&client) => match never {},
             () = endpoint::receive(deliveries, &outgoing.deadline_changed, |inputs| outgoing.step(inputs)) => {}
