@@ -254,8 +254,9 @@ impl Node {
     /// others, and leaves the cluster. Meanwhile it transfers its stored outputs to the voters.
     ///
     /// The attempts may need the node's durable actors and singletons, so these move to other nodes after that wait.
-    /// They get the rest of `drain`, and at least its last two seconds. If several nodes shut down together, the voters
-    /// that the quorum needs stay within `drain` until all of these nodes have done so.
+    /// They get the rest of `drain`, and at least its last two seconds, or half of a `drain` below four seconds. If
+    /// several nodes shut down together, the voters that the quorum needs stay within `drain` until all of these nodes
+    /// have done so.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
