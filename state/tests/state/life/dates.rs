@@ -117,7 +117,29 @@ fn at_8_and_9<const SHIFT: u64>(_: &str, _: &str, after: PlannedTick) -> Option<
 
 #[test]
 fn each_local_time_runs_once_although_the_voters_have_other_time_zone_data() {
-    let voters: [NextDate; 3] = [at_8_and_9::<0>, at_8_and_9::<1>, at_8_and_9::<5>];
+    check_each_local_time_runs_once([at_8_and_9::<0>, at_8_and_9::<1>, at_8_and_9::<5>], |_, _, _| {});
+}
+
+#[test]
+fn other_time_zone_data_are_not_taken_for_a_wrong_clock() {
+    check_each_local_time_runs_once([at_8_and_9::<0>, at_8_and_9::<1>, at_8_and_9::<3>], |state, now, cron| {
+        assert_eq!(state.dates_ahead(None, now, cron).0, [], "{now:?}");
+    });
+}
+
+#[test]
+fn a_tick_with_a_local_time_returns_from_a_clock_that_was_ahead() {
+    let mut world = World::scheduled(cron(), Overlap::Parallel, Missed::Once);
+    let wrong = UnixTime(DATE + 100 * HOUR);
+    world.tell(wrong.0);
+    world.apply(world.state.due_dates(wrong, at_8_and_9::<1>).into());
+    assert_eq!(schedule_in(&world.state, "s").unwrap().local_time, Some(LocalTime(DATE + 104 * HOUR)));
+    let (returns, _) = world.state.dates_ahead(None, UnixTime(DATE), at_8_and_9::<0>);
+    assert_eq!(Vec::from_iter(returns.iter().map(|due| due.next)), [UnixTime(DATE + 8 * HOUR)]);
+}
+
+/// Lets random voters lead, define and resume a schedule for two days. Each of them may `review` it as the leader.
+fn check_each_local_time_runs_once(voters: [NextDate; 3], review: fn(&State, UnixTime, NextDate)) {
     let define = |world: &mut World, first: PlannedTick| {
         let mut schedule = Box::new(ScheduleDefinition::new(cron(), task().into()));
         (schedule.overlap, schedule.missed) = (Overlap::Parallel, Missed::All);
@@ -132,6 +154,7 @@ fn each_local_time_runs_once_although_the_voters_have_other_time_zone_data() {
             let now = UnixTime(DATE + minutes * MINUTE);
             world.tell(now.0);
             world.apply(world.state.due_dates(now, dice.pick(&voters)).into());
+            voters.into_iter().for_each(|cron| review(&world.state, now, cron));
             // Any voter defines the schedule again, or resumes it. A voter that is ahead would skip runs by resuming.
             let first = dice.pick(&voters)("", "", now.into()).unwrap();
             let local_time = first.local_time.unwrap();

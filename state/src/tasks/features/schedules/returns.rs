@@ -11,12 +11,13 @@
 //! # Invariants
 //!
 //! * After a return, the same clock does not find the schedule ahead again.
+//! * Other time zone data cause no return, unless they differ by more than the tolerated error of a clock.
 //! * If the clock jumps forward again, the schedule does not make up for the ticks that it handled before the return.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::{AHEAD_MS, DueDates, LATE_MS, NextDate, ScheduleRecord, Schedules, Timing};
+use super::{AHEAD_MS, DueDates, LATE_MS, NextDate, PlannedTick, ScheduleRecord, Schedules, Timing};
 use crate::migration::Rules;
 use crate::mutants::{Bug, is_on};
 use crate::types::UnixTime;
@@ -61,14 +62,14 @@ impl LeaderClock {
     pub(super) fn date_before_return(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
         let is_late = self.now.0.saturating_sub(record.next.0) > self.tolerance(timing).late_ms;
-        record.tally.returned_from.filter(|date| is_late && !self.is_ahead(timing, *date))
+        record.tally.returned_from.filter(|date| is_late && !self.is_ahead(timing, PlannedTick::from(*date)))
     }
 
     /// Returns the first tick in the future, if the schedule is ahead and must return. For an interval, the new tick is
     /// a whole number of intervals before the old one, plus the shift.
     fn tick_to_return_to(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
-        if record.is_paused || !self.is_ahead(timing, record.next) {
+        if record.is_paused || !self.is_ahead(timing, record.next_tick()) {
             return None;
         }
         let Timing::Every(interval) = timing else { return Some(timing.after(self.now.into(), self.cron)?.at) };
@@ -77,10 +78,14 @@ impl LeaderClock {
     }
 
     /// Returns true if only a clock with more than the tolerated error can have chosen this next date: even a clock
-    /// that is ahead by that error would have found an earlier tick.
-    fn is_ahead(self, timing: &Timing, next: UnixTime) -> bool {
+    /// that is ahead by that error would have found an earlier tick. A tick with the same local time is not an earlier
+    /// one, even if this leader's time zone data give it an earlier moment.
+    fn is_ahead(self, timing: &Timing, next: PlannedTick) -> bool {
+        let is_earlier = |tick: PlannedTick| {
+            tick.at < next.at && tick.local_time.zip(next.local_time).is_none_or(|(own, stored)| own < stored)
+        };
         let latest_tolerated = UnixTime(self.now.0.saturating_add(self.tolerance(timing).error_ms));
-        next > latest_tolerated && timing.after(latest_tolerated.into(), self.cron).is_some_and(|after| after.at < next)
+        next.at > latest_tolerated && timing.after(latest_tolerated.into(), self.cron).is_some_and(is_earlier)
     }
 
     fn tolerance(self, timing: &Timing) -> Tolerance {
