@@ -170,7 +170,13 @@ impl Cron {
 
     /// Returns the moment and the local time of the next match. `last` is the local time of the tick at `after`.
     fn next_tick(&self, after: &ZonedDateTime, last: Option<DateTime>) -> Option<(ZonedDateTime, Option<DateTime>)> {
-        if self.follows_real_time && last.is_none_or(|last| last == after.datetime()) {
+        // A schedule that is resumed in the second pass of a repeated hour keeps a local time from the first pass.
+        let is_repeated = |time: DateTime| {
+            matches!(after.time_zone().to_ambiguous_timestamp(time).offset(), AmbiguousOffset::Fold { .. })
+        };
+        let fits_zone =
+            |last: DateTime| last == after.datetime() || (is_repeated(last) && is_repeated(after.datetime()));
+        if self.follows_real_time && last.is_none_or(fits_zone) {
             let next = self.next_minute(after)?;
             let local_time = (self.hours != ALL_HOURS).then(|| next.datetime());
             Some((next, local_time))
@@ -347,6 +353,18 @@ mod tests {
             runs.sort();
             assert_eq!(runs, read(recorded).unwrap().lines().collect::<Vec<_>>(), "{recorded}");
         }
+    }
+
+    #[test]
+    fn a_resume_in_the_repeated_hour_loses_no_run() {
+        let utc = |time: &str| {
+            UnixTime(format!("2027-10-31T{time}Z").parse::<Timestamp>().unwrap().as_millisecond().unsigned_abs())
+        };
+        let after = |tick: PlannedTick| next("*/20 2 * * *", "Europe/Berlin", tick).unwrap();
+        // The schedule is paused before the first 02:40, and resumed before the second 02:20.
+        let (paused, first) = (after(utc("00:30").into()), after(utc("01:05").into()));
+        assert_eq!((paused.at, first.at), (utc("00:40"), utc("01:20")));
+        assert_eq!(after(PlannedTick { at: first.at, ..paused }).at, utc("01:40"));
     }
 
     #[test]
