@@ -28,7 +28,8 @@ use super::partner_search::PartnerSearch;
 use super::repair::PartnerProbe;
 use super::{NO_VOTER, Next, Procedure, StepContext, take_front};
 use crate::client::Consistency;
-use crate::files::{BATCH, DiskFile, Effect, FileId, FileRef, Intent, MaintenancePass, OutputDir, Request, Response};
+use crate::files::ledger::Partner;
+use crate::files::{BATCH, DiskFile, Effect, FileRef, Intent, MaintenancePass, OutputDir, Request, Response};
 
 /// Hands over the needed files and the task history, and reports the outputs that remain. Task logs are handed over
 /// too, but a log that remains does not keep the node from leaving.
@@ -67,8 +68,7 @@ enum HandOverStage {
     /// Copies each needed file to a third node, to replace the copy on this one. This comes late, because a shutdown
     /// may run out of time.
     MakingExtraCopies,
-    /// Gives away the evictable files that have no partner. The partner of any other one copies it after this node has
-    /// left. A file that remains does not keep the node from leaving.
+    /// Gives away the evictable files. A file that remains does not keep the node from leaving.
     GivingEvictable,
 }
 
@@ -192,14 +192,23 @@ impl FileHandOver {
         if !batch.is_empty() {
             return self.enter(HandOverStage::MakingExtraCopies, Next::call(ExtraCopies::new(batch)));
         }
-        let is_sole = |id: &FileId| cx.ledger.is_evictable(*id) && cx.ledger.lacks_partner(*id, Intent::Pair);
-        self.remaining = cx.known_files(cx.ledger.ids().into_iter().filter(is_sole)).into();
+        // The files without a partner come first, because a shutdown may run out of time.
+        let evictable =
+            cx.ledger.ids().into_iter().filter(|id| cx.ledger.is_evictable(*id) && !cx.ledger.is_stored(*id));
+        let (sole, paired): (Vec<_>, Vec<_>) = evictable.partition(|id| cx.ledger.partner(*id).is_none());
+        self.remaining = cx.known_files(sole.into_iter().chain(paired)).into();
         self.give_next_evictable_batch(cx)
     }
 
     /// Gives the next batch of evictable files away. After the last batch, it ends the hand-over.
     fn give_next_evictable_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
         let batch = take_front(&mut self.remaining, BATCH);
+        // No sweep confirms these copies, so even a partner from an earlier hand-over may have evicted its file.
+        for file in &batch {
+            if let Some(partner @ Partner::Node(_)) = cx.ledger.partner(file.id) {
+                cx.ledger.unpair(file.id, partner, cx.now);
+            }
+        }
         if !batch.is_empty() {
             return self.enter(HandOverStage::GivingEvictable, Next::call(PartnerSearch::new(batch, Intent::Leave)));
         }
