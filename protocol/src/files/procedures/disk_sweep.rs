@@ -90,7 +90,8 @@ impl DiskSweep {
 /// Groups the needed files by the node that has their second copy, in batches that fit into one request.
 ///
 /// An evictable file is left out. A partner that lacks it has evicted it, and two short disks would otherwise send
-/// their oldest files back and forth.
+/// their oldest files back and forth. The ledger does not outlast a process, so a restart of either node replaces such
+/// a copy once.
 fn batches_by_partner(files: &[DiskFile], cx: &StepContext<'_>) -> VecDeque<(PeerProcess, Vec<FileRef>)> {
     let mut groups = BTreeMap::<PeerProcess, Vec<FileRef>>::new();
     for file in cx.needed_files(files.iter().map(|file| file.id)) {
