@@ -32,8 +32,10 @@ use crate::backoff::Backoff;
 #[derive(Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<FileId, FileLedgerEntry>,
-    /// The files that lack a partner, or wait for the store.
+    /// The needed files that lack a partner, or wait for the store.
     retries: BTreeMap<FileId, ScheduledRetry>,
+    /// The same for evictable files. There may be the outputs of days, so they are kept apart from the needed ones.
+    evictable_retries: BTreeMap<FileId, ScheduledRetry>,
     /// The processes that may be the partner of some file. The check for lost partners reads this set, so that it need
     /// not read all entries.
     processes: BTreeSet<PeerProcess>,
@@ -91,7 +93,10 @@ impl Ledger {
     /// be entered anew, because its partner may have evicted the copy.
     pub(super) fn set_evictable(&mut self, id: FileId, is_evictable: bool) {
         match self.entries.get_mut(&id) {
-            Some(entry) if is_evictable => entry.is_evictable = true,
+            Some(entry) if is_evictable => {
+                entry.is_evictable = true;
+                self.evictable_retries.extend(self.retries.remove_entry(&id));
+            }
             Some(entry) if entry.is_evictable => self.release(id),
             _ => {}
         }
@@ -99,8 +104,8 @@ impl Ledger {
 
     /// Removes a file that needs no partner any more, with its retry. A mark of damage stays.
     pub(super) fn release(&mut self, id: FileId) {
+        self.retries_for(id).remove(&id);
         self.entries.remove(&id);
-        self.retries.remove(&id);
     }
 
     /// Removes a file that is not on the disk any more, including any mark of damage.
@@ -123,7 +128,7 @@ impl Ledger {
         let is_durable = partner == Partner::Store || intent == Intent::Leave;
         let Some(entry) = self.entries.get_mut(&id).filter(|entry| is_durable || !entry.is_durable) else { return };
         (entry.partner, entry.is_durable) = (Some(partner), is_durable);
-        self.retries.remove(&id);
+        self.retries_for(id).remove(&id);
         if let Partner::Node(process) = partner {
             self.processes.insert(process);
         }
@@ -151,31 +156,30 @@ impl Ledger {
     /// Schedules a retry for a known file, unless it has one.
     pub(super) fn schedule(&mut self, id: FileId, now: Nanos, delay: Duration) {
         if self.entries.contains_key(&id) {
-            self.retries.entry(id).or_insert(ScheduledRetry { since: now, due: now + delay, failures: 0 });
+            self.retries_for(id).entry(id).or_insert(ScheduledRetry { since: now, due: now + delay, failures: 0 });
         }
     }
 
     /// Ends a retry. A file without a partner gets another one, after a pause that grows.
     pub(super) fn end_retry(&mut self, id: FileId, now: Nanos) {
         if self.partner(id).is_some() {
-            self.retries.remove(&id);
-        } else if let Some(retry) = self.retries.get_mut(&id) {
+            self.retries_for(id).remove(&id);
+        } else if let Some(retry) = self.retries_for(id).get_mut(&id) {
             retry.due = now + BACKOFF.nth(retry.failures);
             retry.failures += 1;
         }
     }
 
-    /// Returns the files whose retry is due at this time, those with the fewest failures first.
-    pub(super) fn due(&self, time: Nanos) -> Vec<FileId> {
-        let due = self.retries.iter().filter(|(_, retry)| retry.due <= time).map(|(id, retry)| (retry.failures, *id));
-        BTreeSet::from_iter(due).into_iter().map(|(_, id)| id).collect()
+    /// Returns the files whose retry is due at this time: all needed ones, and then at most this many evictable ones.
+    pub(super) fn due(&self, time: Nanos, evictable_max: usize) -> Vec<FileId> {
+        [due_among(&self.retries, time, usize::MAX), due_among(&self.evictable_retries, time, evictable_max)].concat()
     }
 
     /// Counts the needed outputs that have no partner after one failed retry, or after [`SOLE_AFTER`]. This node may
     /// have the only copy of them, which raises an alarm.
     pub(super) fn sole_outputs(&self, time: Nanos) -> usize {
         let overdue = self.retries.iter().filter(|(_, retry)| retry.failures > 0 || retry.since + SOLE_AFTER <= time);
-        overdue.filter(|(id, _)| !id.is_log() && !self.is_evictable(**id) && self.partner(**id).is_none()).count()
+        overdue.filter(|(id, _)| !id.is_log() && self.partner(**id).is_none()).count()
     }
 
     /// Returns true if a file is known, and has no partner that is good enough for this intent.
@@ -213,7 +217,7 @@ impl Ledger {
     }
 
     pub(super) fn has_retries(&self) -> bool {
-        !self.retries.is_empty()
+        !self.retries.is_empty() || !self.evictable_retries.is_empty()
     }
 
     /// Returns all files of which the ledger knows anything.
@@ -224,6 +228,16 @@ impl Ledger {
     pub(super) fn partner_processes(&self) -> Vec<PeerProcess> {
         self.processes.iter().copied().collect()
     }
+
+    fn retries_for(&mut self, id: FileId) -> &mut BTreeMap<FileId, ScheduledRetry> {
+        if self.is_evictable(id) { &mut self.evictable_retries } else { &mut self.retries }
+    }
+}
+
+/// Returns at most `max` files whose retry is due, those with the fewest failures first.
+fn due_among(retries: &BTreeMap<FileId, ScheduledRetry>, time: Nanos, max: usize) -> Vec<FileId> {
+    let due = retries.iter().filter(|(_, retry)| retry.due <= time).map(|(id, retry)| (retry.failures, *id));
+    BTreeSet::from_iter(due.take(max)).into_iter().map(|(_, id)| id).collect()
 }
 
 /// Time before the first retry. A partner that only restarts returns within it, and so causes no third copy.
@@ -263,7 +277,7 @@ mod tests {
             ledger.pair(id, partner, Intent::Pair);
         }
         ledger.dismiss(FIRST_PROCESS, now);
-        assert_eq!((ledger.due(now), ledger.due(now + GRACE)), (vec![], vec![lost, log]));
+        assert_eq!((ledger.due(now, 0), ledger.due(now + GRACE, 0)), (vec![], vec![lost, log]));
         assert_eq!([now + GRACE, now + SOLE_AFTER].map(|time| ledger.sole_outputs(time)), [0, 1]);
     }
 
@@ -272,7 +286,23 @@ mod tests {
         let (mut ledger, [refused, fresh], now) = ledger_of(["t1-1.stdout", "t2-1.stdout"]);
         (0..100).for_each(|_| ledger.end_retry(refused, now));
         assert_eq!(ledger.sole_outputs(now), 1);
-        assert_eq!((ledger.due(now + GRACE), ledger.due(now + PAUSE_MAX)), (vec![fresh], vec![fresh, refused]));
+        assert_eq!((ledger.due(now + GRACE, 0), ledger.due(now + PAUSE_MAX, 0)), (vec![fresh], vec![fresh, refused]));
+    }
+
+    #[test]
+    fn a_limited_number_of_evictable_files_follows_the_needed_ones() {
+        let (mut ledger, [first, second, needed], now) = ledger_of(["t1-1.stdout", "t2-1.stdout", "t3-1.stdout"]);
+        ledger.set_evictable(first, true);
+        ledger.set_evictable(second, true);
+        assert_eq!((ledger.due(now + GRACE, 1), ledger.sole_outputs(now + SOLE_AFTER)), (vec![needed, first], 1));
+        ledger.end_retry(first, now + GRACE);
+        assert_eq!(ledger.due(now + GRACE, 1), [needed, second]);
+
+        ledger.pair(needed, FIRST, Intent::Pair);
+        ledger.pair(second, FIRST, Intent::Pair);
+        assert!(ledger.has_retries());
+        ledger.release(first);
+        assert!(!ledger.has_retries());
     }
 
     #[test]

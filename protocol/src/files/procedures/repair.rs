@@ -108,12 +108,10 @@ impl Repair {
         // `ranked_voters` lists the other voters that are up. Its argument only affects their order.
         let has_destination = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
         if has_destination {
-            let due = cx.ledger.due(cx.now + within);
-            let (evictable, needed): (Vec<_>, Vec<_>) = due.into_iter().partition(|id| cx.ledger.is_evictable(*id));
             // There may be the evictable files of days. One batch in each run does not hold up the needed files of the
             // next. A short disk is about to evict them, and a node that has requested a repair does not wait for them.
             let evictable_max = if self.is_requested || self.intent == Intent::Leave { 0 } else { BATCH };
-            self.due = needed.into_iter().chain(evictable.into_iter().take(evictable_max)).collect();
+            self.due = cx.ledger.due(cx.now + within, evictable_max).into();
         }
         self.check_next_batch()
     }
