@@ -320,12 +320,20 @@ fn a_job_cannot_send_what_an_awaited_job_returns() {
 #[test]
 fn a_command_cannot_send_what_an_awaited_task_returns() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("out", "old")]));
-    let first = laptop.ok(&cluster, "submit exec --queue --needs missing=yes --return out -- true", &[]);
-    for words in ["run --send out --after", "submit exec --send . --after-any"] {
-        let refused = laptop.run(&cluster, words, &[&first, "--", "true"]);
-        let hint = format!("fetch them with `tenure task wait {first}`");
-        assert!(!refused.status.success() && err(&refused).contains(&hint), "{refused:?}");
+    let pending = laptop.ok(&cluster, "submit exec --queue --needs missing=yes --return out -- true", &[]);
+    let done = laptop.ok(&cluster, "submit exec --return out -- sh -c", &["echo new > out"]);
+    cluster.ended(&done);
+    for first in [&pending, &done] {
+        for words in ["run --send out --after", "submit exec --send . --after-any"] {
+            let refused = laptop.run(&cluster, words, &[first, "--", "true"]);
+            let hint = format!("fetch them with `tenure task wait --fetch {first}`");
+            assert!(!refused.status.success() && err(&refused).contains(&hint), "{refused:?}");
+        }
     }
+
+    let plain = laptop.ok(&cluster, "submit exec -- true", &[]);
+    cluster.ended(&plain);
+    assert_eq!(laptop.ok(&cluster, "run --send out --after", &[&plain, "--", "cat", "out"]), "old");
 }
 
 #[test]

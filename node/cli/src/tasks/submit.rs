@@ -34,9 +34,8 @@ use crate::shell::value::{ByteSource, ShortForms};
 use crate::tasks::attached::WaitingSession;
 use crate::tasks::attached::is_given_up;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::map::job::sent_files::check_awaited;
 use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep, payload_task};
-use crate::tasks::outputs::OutputFetcher;
+use crate::tasks::outputs::{CommandOutput, OutputFetcher};
 use crate::tasks::task::{self, ReturnedFiles};
 use crate::tasks::task_name::{TaskName, parse_response_id};
 
@@ -101,9 +100,10 @@ impl SubmissionArgs {
         for awaited in &self.after_any {
             after.push(awaited.id(cluster).await?.to_string());
         }
-        let sent = &self.command_options.files.send;
-        for id in after.iter().filter(|_| !sent.is_empty()) {
-            check_awaited(sent, (id, &command_of(id, cluster).await?), "tenure task wait", output)?;
+        if !self.command_options.files.send.is_empty() {
+            for id in &after {
+                check_returns_no_files(id, cluster).await?;
+            }
         }
         Ok(NewTask { kind: kind.to_owned(), on_failure, after, any_end: !self.after_any.is_empty(), ..task })
     }
@@ -231,14 +231,22 @@ async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskI
     Ok((!is_only_in_history).then_some(id))
 }
 
-/// Returns the command of a task. It is empty if the task has another type, or is done and has dropped its input.
-async fn command_of(id: &str, cluster: &Cluster) -> Result<exec::ExecPayload, Diagnostic> {
+/// Refuses to await a task that returns files, for a command that might send an old version of them. The paths are not
+/// compared: a done task has dropped its input, and a refusal must not depend on how fast the task is.
+async fn check_returns_no_files(id: &str, cluster: &Cluster) -> Result<(), Diagnostic> {
+    // The input is read first, so that the result is there if the input has been dropped.
     let input = match cluster.fetch(INPUT.at(id)).await {
         Err(error) if error.code == Code::Ended => None,
         found => found?.input,
     };
-    let kind = cluster.fetch(GET.at(id)).await?.kind;
-    Ok(input.and_then(|input| exec::ExecPayload::of_task(&kind, input.as_bytes())).unwrap_or_default())
+    let task = cluster.fetch(GET.at(id)).await?;
+    let command = input.and_then(|input| exec::ExecPayload::of_task(&task.kind, input.as_bytes()));
+    if command.is_some_and(|command| !command.returned.is_empty()) || CommandOutput::of(&task).has_returned_files() {
+        let why = format!("cannot use --send while waiting for {id}: it returns files, and only a client gets them");
+        let hint = format!("fetch them with `tenure task wait --fetch {id}`, and then submit without waiting for {id}");
+        return Err(Diagnostic::new(Code::Usage, why).hint(hint));
+    }
+    Ok(())
 }
 
 /// Returns true if stdin is a pipe or a file with data that is meant for this process. That is not the case in a `while

@@ -17,7 +17,7 @@ mod job_input;
 mod numbering;
 mod retry;
 mod saver;
-pub(crate) mod sent_files;
+mod sent_files;
 mod settings;
 mod spool;
 mod view;

@@ -42,31 +42,25 @@ pub(super) async fn check_dependencies(
 ) -> Result<(), Diagnostic> {
     for name in after {
         let (command, name) = (first_command(name, cluster).await.unwrap_or_default(), quoted(name));
-        check_awaited(sent, (&name, &command), "tenure job attach", output)?;
+        check_awaited(sent, &name, &command, output)?;
     }
     Ok(())
 }
 
-/// Refuses to send a path that the command of an awaited job or task returns, and warns if it returns other paths.
-/// `fetch` is the command line that fetches the files of `name`.
-pub(crate) fn check_awaited(
-    sent: &[PathBuf],
-    (name, command): (&str, &ExecPayload),
-    fetch: &str,
-    output: &Output,
-) -> Result<(), Diagnostic> {
+/// Refuses to send a path that the command of the job `name` returns, and warns if it returns other paths.
+fn check_awaited(sent: &[PathBuf], name: &str, command: &ExecPayload, output: &Output) -> Result<(), Diagnostic> {
     let returned =
         BTreeSet::from_iter(command.returned.iter().filter_map(|path| tarball::inner_name(Path::new(&path.0))));
     let is_returned = |path: &Path| tarball::inner_name(path).is_some_and(|inner| overlaps(&inner, &returned));
     if let Some(path) = sent.iter().find(|path| is_returned(path)) {
         let why = format!("cannot send `{}`: {name} returns files there, and only a client gets them", shown(path));
-        let hint = format!("fetch them with `{fetch} {name}`, and then submit without waiting for {name}");
+        let hint = format!("fetch them with `tenure job attach {name}`, and then submit without waiting for {name}");
         return Err(Diagnostic::new(Code::Usage, why).hint(hint));
     }
     if !returned.is_empty() {
         output.warning(&format!(
             "--send takes the files as they are on this machine now, without those that {name} has yet to return; to \
-             send those, run `{fetch} {name}` first"
+             send those, run `tenure job attach {name}` first"
         ));
     }
     Ok(())
