@@ -3,7 +3,7 @@
 use api::types::{ProblemCode, Schedule};
 
 use crate::command_line::{ask, err, out};
-use crate::support::TestCluster;
+use crate::support::{TestCluster, command};
 
 #[test]
 fn a_failed_run_is_told_by_its_hook_and_by_the_monitoring() {
@@ -59,6 +59,22 @@ fn a_hook_reports_that_the_directory_of_its_command_is_missing() {
         let told = ask(&cluster, &["task", "wait", &schedule.last_hook.expect("the end of the run has submitted it")]);
         assert!(out(&told).contains(&format!("the directory `{missing}` cannot be used")), "{told:?}");
     }
+}
+
+#[test]
+fn a_hook_runs_on_a_node_that_lacks_the_link_to_its_directory() {
+    let (cluster, root) = (TestCluster::of_any_size(), tempfile::tempdir().unwrap());
+    let (real, link) = (root.path().join("real"), root.path().join("link"));
+    std::fs::create_dir(&real).unwrap();
+    std::os::unix::fs::symlink(&real, &link).unwrap();
+    let script = "rm ../link; exit 1";
+    let words = ["submit", "exec", "--retries=0", "--on-failure", "touch told", "--", "sh", "-c", script];
+    let mut submit = command(&words, &root.path().join("context"));
+    submit.env("TENURE_NODES", cluster.processes.https().join(",")).env("PWD", &link).current_dir(&link);
+    let submitted = submit.output().unwrap();
+    assert!(submitted.status.success(), "{}", err(&submitted));
+    cluster.until("the hook has run", || real.join("told").exists());
+    assert!(!link.exists());
 }
 
 #[test]

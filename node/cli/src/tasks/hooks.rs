@@ -14,7 +14,7 @@ use protocol::sorting::CollectTree as _;
 use sdk::handler::exec::{self, ExecPayload};
 use sdk::handler::word::Word;
 
-use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder, headings};
+use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder, headings, real_folder};
 
 /// The task that a failure submits.
 #[derive(Debug, clap::Args)]
@@ -83,7 +83,8 @@ impl HookArgs {
         let payload = if options.files.is_used() {
             ExecPayload { returned: vec![Word(".".into())], ..payload }
         } else {
-            ExecPayload { folder: Some(Word(folder(None)?.into())), ..payload }
+            let folder = Word(folder(None)?.into());
+            ExecPayload { real_folder: real_folder(&folder), folder: Some(folder), ..payload }
         };
         Ok(Some(command_task(&payload, &settings)))
     }
