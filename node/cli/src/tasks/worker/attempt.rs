@@ -66,11 +66,11 @@ pub(super) async fn run(
         decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
     let file_inputs = (program.clone(), task.clone(), last_checkpoint.clone());
     let create_files = async {
-        let required = if task.has_steps { link.required_steps(&task.id).await } else { Ok(Vec::new()) };
-        let required = required.map_err(|error| format!("cannot read the stored steps: {}", error.message))?;
+        let steps = if task.has_steps { link.stored_steps(&task.id).await } else { Ok(Vec::new()) };
+        let steps = steps.map_err(|error| format!("cannot read the stored steps: {}", error.message))?;
         on_disk(move || {
             let (program, task, checkpoint) = file_inputs;
-            Ok((create_checkpoint_file(&checkpoint)?, program.reports(&task, &required)?))
+            Ok((create_checkpoint_file(&checkpoint)?, program.reports(&task, steps)?))
         })
         .await
     };

@@ -28,8 +28,8 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, Name};
 use api::tasks::{task, workers};
 use api::types::{
-    CompleteAttempt, FailAttempt, NewWorker, PageQuery, PollTasks, PolledTasks, RecordedAttempt, RegisteredWorker,
-    ReleaseAttempt, ResumedWorker, StepKind, TaskQuery, TaskState, WorkerHeartbeat, millis,
+    CompleteAttempt, Document, FailAttempt, NewWorker, PageQuery, PollTasks, PolledTasks, RecordedAttempt,
+    RegisteredWorker, ReleaseAttempt, ResumedWorker, Step, TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -132,12 +132,10 @@ impl WorkerLink {
         self.send(endpoint.request(&self.worker, input), Duration::ZERO).await
     }
 
-    /// Returns the names of the stored steps that a script must reach in an attempt of this task, in their order.
-    pub(super) async fn required_steps(&self, task: &str) -> Result<Vec<String>, Diagnostic> {
-        let mut steps = timeline::read_without_values(&self.cluster, task).await?;
-        steps.retain(|step| step.is_required && step.kind == StepKind::Run);
-        steps.order_by_key(|step| step.number);
-        Ok(steps.iter().map(|step| step.name.clone()).collect())
+    /// Returns the stored steps of a task, without their values.
+    pub(super) async fn stored_steps(&self, task: &str) -> Result<Vec<Step>, Diagnostic> {
+        let steps = timeline::read_without_values(&self.cluster, task).await?;
+        Ok(steps.into_iter().map(Document::into_answer).collect())
     }
 
     /// Waits until no move is in progress.

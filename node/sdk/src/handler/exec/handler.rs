@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::store::spare;
-use api::types::{Encoding, TaskProgress, given};
+use api::types::{Encoding, Step, TaskProgress, given};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -36,8 +36,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use platform::LaunchCommand;
 use protocol::TaskId;
-use protocol::sorting::OrderBy as _;
-use protocol::state::StepKind;
+use protocol::state::Calendar;
 use serde::Deserialize;
 
 use super::attempt_files::ExecAttemptFiles;
@@ -240,11 +239,9 @@ impl ExecHandler {
 /// Records the stored steps that the script must reach. Declines the attempt if that fails.
 async fn note_required_steps(cx: &TaskCx, script: ScriptFiles) -> Result<(), TaskError> {
     let steps = steps_without_values(cx.client(), cx.task()).await;
-    let mut steps = steps.map_err(|error| TaskError::postponed(format!("cannot read the stored steps: {error}")))?;
-    steps.retain(|step| step.is_required && step.kind == StepKind::Run);
-    steps.order_by_key(|step| step.number);
-    let names = Vec::from_iter(steps.into_iter().map(|step| step.name));
-    let noted = try_spawn_blocking(move || script.note_required(&names))?.await?;
+    let steps = steps.map_err(|error| TaskError::postponed(format!("cannot read the stored steps: {error}")))?;
+    let steps = Vec::from_iter(steps.iter().map(|record| Step::new(record, &Calendar::default())));
+    let noted = try_spawn_blocking(move || script.note_required(steps))?.await?;
     noted.map_err(|error| not_started("cannot create the command's files", &error))
 }
 

@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
+use api::types::{CompleteAttempt, FailAttempt, PolledTask, Step, TaskProgress, decoded, encoded};
 use bytes::Bytes;
 use protocol::{Attempt, TaskId};
 use serde_json::Value;
@@ -109,18 +109,18 @@ impl Program {
         Self { nodes: nodes.join(","), ..self }
     }
 
-    /// Prepares the reports of an attempt. `required` names the stored steps that it must reach, in their order.
+    /// Prepares the reports of an attempt. `steps` are the stored steps of its task.
     ///
     /// # Errors
     ///
     /// If a file cannot be created.
     #[doc(hidden)]
-    pub fn reports(&self, task: &PolledTask, required: &[String]) -> io::Result<ProgramReports> {
+    pub fn reports(&self, task: &PolledTask, steps: Vec<Step>) -> io::Result<ProgramReports> {
         // This id only identifies the log within this process, so the fencing token is unique enough.
         let attempt = Attempt { task: TaskId(task.fence), number: 1 };
         let (files, logs) = (self.handler.files()?, self.logs.clone());
-        if !required.is_empty() {
-            files.script().note_required(required)?;
+        if !steps.is_empty() {
+            files.script().note_required(steps)?;
         }
         Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt })
     }

@@ -24,6 +24,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use actors::store::spare;
+use api::types::{Step, StepKind};
+use protocol::sorting::OrderBy as _;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -208,9 +210,13 @@ impl ScriptFiles {
         Self(sentinel.with_file_name(MARKERS))
     }
 
-    /// Records the names of the stored steps that the script must reach, in their order. These are only steps that run
+    /// Records which of the stored steps the script must reach, in their order. These are only steps that run
     /// code: a script can store the other kinds only over HTTP, which leaves no marker.
-    pub(super) fn note_required(&self, names: &[String]) -> io::Result<()> {
+    pub(super) fn note_required(&self, stored: Vec<Step>) -> io::Result<()> {
+        let mut required =
+            Vec::from_iter(stored.into_iter().filter(|step| step.is_required && step.kind == StepKind::Run));
+        required.order_by_key(|step| step.number);
+        let names = Vec::from_iter(required.into_iter().map(|step| step.name));
         fs::create_dir_all(&self.0)?;
         fs::write(self.0.join(REQUIRED), names.join("\n"))
     }
@@ -333,7 +339,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let sentinel = directory.path().join(spare::INTACT);
         let script = ScriptFiles::beside(&sentinel);
-        script.note_required(&["a".into(), "b".into()]).unwrap();
+        let stored = json!([
+            { "name": "b", "number": 4, "kind": "run", "is_required": true },
+            { "name": "a", "number": 3, "kind": "run", "is_required": true },
+            { "name": "nap", "number": 2, "kind": "sleep", "is_required": true },
+            { "name": "patch", "number": 1, "kind": "run" },
+        ]);
+        script.note_required(serde_json::from_value(stored).unwrap()).unwrap();
         assert!(script.check_ending(Ok(()), false).unwrap_err().message().contains("the stored step `a`"));
         let declined = Err::<(), _>(TaskError::postponed("no memory"));
         assert_eq!(script.check_ending(declined.clone(), false), declined);
