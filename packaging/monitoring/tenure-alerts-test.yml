@@ -284,6 +284,44 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: a damaged archive file that another voter replaces raises nothing
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_archive_missing_files{cluster="photos", instance="a"}'
+        values: 0x9 1 0x50
+      - series: 'tenure_archive_repairs_total{cluster="photos", instance="a"}'
+        values: 0x10 1x50
+    promql_expr_test:
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
+        exp_samples: []
+
+  - name: lost results page until their file is copied back
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="lost-results", severity="warning", owner="cluster"}'
+        values: _x10 1x29 stale
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TenureArchiveLost", severity="critical"}', value: 1 }
+      - expr: *firing
+        eval_time: 39m
+        exp_samples:
+          - { labels: '{alertname="TenureArchiveLost", severity="critical"}', value: 1 }
+      - expr: *firing
+        eval_time: 40m
+        exp_samples: []
+
   - name: a mistyped task type and the full quota of a team page no operator
     interval: 1m
     input_series:

@@ -59,6 +59,16 @@ groups:
           summary: "work in {{ $labels.cluster }} has stopped, or is about to: {{ $labels.code }}"
           description: "`tenure status` shows the problem and its remedy."
 
+      # The problem is only a warning, because work continues. But a backup that has the files may soon be replaced.
+      - alert: TenureArchiveLost
+        expr: max by (cluster) (tenure_problems{code="lost-results"} and on (cluster, instance) tenure_has_master == 1)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.cluster }} has lost results, because no voter has an intact copy"
+          description: "`tenure status` names the files. The alert ends when they are copied back, or when the lost tasks are erased or expire."
+
       - alert: TenureInvariantBroken
         expr: max by (cluster, instance, rule) (tenure_invariant_violations_total) > 0
         labels:
@@ -74,7 +84,7 @@ groups:
       - alert: TenureNeedsAttention
         expr: |
           max by (cluster, code) (
-            tenure_problems{severity="warning", owner!="application"}
+            tenure_problems{severity="warning", owner!="application", code!="lost-results"}
               and on (cluster, instance) tenure_has_master == 1
           )
         for: 15m

@@ -258,6 +258,11 @@ fn one_bad_byte_costs_one_result_in_reads_erasures_and_backups() {
     cluster.ready();
     assert_lost(&cluster);
     assert_results(&cluster, &tasks);
+
+    // An operator who finds no copy can end the problem, and with it the alert.
+    cluster.until("the loss is a problem again", || !cluster.problems(&ProblemCode::LostResults).is_empty());
+    succeeded(&cluster, &["task", "erase", &lost.to_string()]);
+    cluster.until("the problem ends", || cluster.problems(&ProblemCode::LostResults).is_empty());
 }
 
 #[test]
