@@ -39,6 +39,22 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: three voters become five and three again, which raises nothing
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_has_master{job="tenure", cluster="photos", instance="a"}'
+        values: 1x60
+      - series: 'tenure_problems{cluster="photos", instance="a", code="margin", severity="warning", owner="cluster"}'
+        values: _x30 1x4 stale
+      - series: 'up{job="tenure", cluster="photos", instance="d"}'
+        values: _x30 0x1 1x15 0x4 stale
+    promql_expr_test:
+      - expr: count by (alertname, severity, code, prefix) (count_over_time(ALERTS{alertstate="firing"}[60m]))
+        eval_time: 60m
+        exp_samples: []
+
   - name: a spare node replaces a dead voter without a page
     interval: 1m
     input_series:
