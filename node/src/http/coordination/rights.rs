@@ -229,7 +229,7 @@ async fn show(
         }
         _ => state.answer(current_page).await?,
     };
-    let processes = processes(&state, &headers, view.holders.iter().map(|holder| holder.session).collect()).await?;
+    let processes = processes(&state, &headers, view.holders.iter().map(|holder| holder.session).collect()).await;
     let mut answer = right_answer(&right, view);
     answer.holders.iter_mut().zip(processes).for_each(|(holder, process)| holder.process = process);
     if query.waiters && answer.waiting > 0 {
@@ -242,7 +242,7 @@ async fn show(
 async fn waiters(state: &HttpState, headers: &HeaderMap, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
     let client = state.client(headers);
     let claims: Vec<(ClaimId, SessionId)> = state.answer(client.read_as(Question::Waiters(right))).await?;
-    let processes = processes(state, headers, claims.iter().map(|(_, session)| *session).collect()).await?;
+    let processes = processes(state, headers, claims.iter().map(|(_, session)| *session).collect()).await;
     // The id of a claim is the revision at which it was made, and this node notes when it has seen each revision.
     let times = state.revision_times.lock();
     let waiter = |((claim, session), process): ((ClaimId, SessionId), _)| Waiter {

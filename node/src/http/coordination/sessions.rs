@@ -17,15 +17,14 @@ use axum::http::{HeaderMap, StatusCode};
 use protocol::SessionId;
 use protocol::profile::shortened;
 use protocol::state::{self, About, ClientEnd, OpenSession, Operation, Query, SessionView};
-use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::server::body;
 use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
-use crate::http::server::{body, stale};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(sessions::LIST, list);
@@ -69,31 +68,34 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery
     let after = query.after.as_deref().map_or(Ok(SessionId(0)), parse)?;
     let limit = query.limit.unwrap_or(PAGE);
     let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
-    let processes = processes(&state, &headers, sessions.iter().map(|view| view.id).collect()).await?;
+    let processes = processes(&state, &headers, sessions.iter().map(|view| view.id).collect()).await;
     let with_process = |(view, process)| Session { process, ..session(view, &*state.node) };
     Ok(Sessions { schema: Schema, sessions: sessions.into_iter().zip(processes).map(with_process).collect() })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
     let view = read_session(&state, &headers, parse(&id)?).await?;
-    let process = processes(&state, &headers, vec![view.id]).await?.pop().flatten();
+    let process = processes(&state, &headers, vec![view.id]).await.pop().flatten();
     Ok(Session { process, ..session(view, &*state.node) })
 }
 
 /// Returns the process of each session, for at most one page of them. The query ignores the prefix of the request's
 /// token, so the sessions must come from a response that the token may read.
+///
+/// A session never changes its process, so a stale read is enough. The processes are only for display: they are left
+/// out if the read fails, as it does below cluster version 12.
 pub(super) async fn processes(
     state: &HttpState,
     headers: &HeaderMap,
     sessions: Vec<SessionId>,
-) -> Result<Vec<Option<ClientProcess>>, Diagnostic> {
-    let client = state.node.client().timeout(state.client(headers).call_timeout());
-    let client = if stale::is_requested(headers) { client.stale() } else { client };
-    if sessions.is_empty() || state.answer(client.version()).await? < Version::V12 {
-        return Ok(vec![None; sessions.len()]);
+) -> Vec<Option<ClientProcess>> {
+    let count = sessions.len();
+    if count == 0 {
+        return Vec::new();
     }
-    let found: Vec<Option<state::ClientProcess>> = state.answer(client.read_as(Query::Processes(sessions))).await?;
-    Ok(found.into_iter().map(|process| process.map(ClientProcess::from)).collect())
+    let client = state.node.client().timeout(state.client(headers).call_timeout()).stale();
+    let found: Result<Vec<Option<state::ClientProcess>>, Error> = client.read_as(Query::Processes(sessions)).await;
+    found.unwrap_or_else(|_| vec![None; count]).into_iter().map(|process| process.map(ClientProcess::from)).collect()
 }
 
 async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {

@@ -74,6 +74,8 @@ struct Toy {
     has_quorum: AtomicBool,
     /// True if the quorum is lost after each write.
     fails_after_write: AtomicBool,
+    /// True if the quorum is lost after each read of a lock or another primitive.
+    fails_after_right: AtomicBool,
     /// True if the quorum returns during the next stale read.
     recovers_during_read: AtomicBool,
     /// False if the node drops inspections.
@@ -116,6 +118,7 @@ impl Toy {
             state: Mutex::new((state, session, 0)),
             has_quorum: AtomicBool::new(true),
             fails_after_write: AtomicBool::new(false),
+            fails_after_right: AtomicBool::new(false),
             recovers_during_read: AtomicBool::new(false),
             holds_log: AtomicBool::new(true),
             is_slow: AtomicBool::new(false),
@@ -250,6 +253,9 @@ impl Backend for Toy {
             if needs_quorum && !self.has_quorum.load(Ordering::SeqCst) {
                 let maybe_applied = matches!(work, CallWork::Write(Operation::Delete(_)));
                 return Err(Error::NoQuorum { maybe_applied, waited: timeout, master: None });
+            }
+            if matches!(work, CallWork::Read(Query::Right { .. }, _)) && self.fails_after_right.load(Ordering::SeqCst) {
+                self.has_quorum.store(false, Ordering::SeqCst);
             }
             if !needs_quorum && self.recovers_during_read.swap(false, Ordering::SeqCst) {
                 self.has_quorum.store(true, Ordering::SeqCst);

@@ -43,6 +43,11 @@ async fn sessions_holders_and_waiters_are_shown_with_their_processes() {
     assert_eq!(listed, [None, Some(&processes[0]), Some(&processes[1])]);
     let lock = fixture.get("/v1/locks/stock?waiters=true").await;
     assert_eq!([&lock["holders"][0]["process"], &lock["waiters"][0]["process"]], processes.each_ref());
+
+    // The holders need the quorum only once.
+    fixture.toy.fails_after_right.store(true, Ordering::SeqCst);
+    assert_eq!(fixture.get("/v1/locks/stock").await["holders"][0]["process"], processes[0]);
+    assert!(!fixture.toy.has_quorum.load(Ordering::SeqCst));
 }
 
 #[tokio::test]
