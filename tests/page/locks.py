@@ -27,6 +27,10 @@ def check(browser: Browser, cluster: Cluster, node: str) -> None:
         browser.expect(names[0], within="main section:last-of-type")
         assert "%2F" not in browser.text()
         browser.look("lock")
+        browser.intercept("/v1/sessions", "(asked = url, real())")
+        rows = "[{ session: 's1', process: { host: 'web-1' } }]"
+        browser.run(f"window.asked = null; import('./ui/sessions.js').then(({{ describer }}) => describer({rows}))")
+        assert not str(browser.run("asked")).endswith("after=s0&stale"), "a row with a process needs no request"
         browser.resize(390)
         assert browser.text("#holders").startswith("Holders") and browser.text("#waiters").startswith("Waiters")
         browser.resize(1280)

@@ -8,10 +8,10 @@ import { h } from "./dom.js";
 /** Maximum number of requests. The remaining sessions are shown by their ids. */
 const REQUESTS_MAX = 10;
 
-/** Reads the sessions of these rows, and returns a function that names the client of a row. @param {Client[]} rows */
+/** Reads the sessions of the rows without a process. Returns a function that names a client. @param {Client[]} rows */
 export async function describer(rows) {
   const numberOf = (/** @type {Client} */ { session }) => Number(session?.slice(1));
-  let wanted = rows.map(numberOf).filter(Boolean);
+  let wanted = rows.filter((row) => !row.process).map(numberOf).filter(Boolean);
   /** @type {Map<string | undefined, Client>} */
   const known = new Map();
   for (let request = 0; wanted.length && request < REQUESTS_MAX; request += 1) {
