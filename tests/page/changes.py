@@ -8,6 +8,7 @@ from typing import Any
 
 from browser import Browser
 from cluster import post, send
+from steps import Workflow
 
 VALUE = "document.querySelector('textarea').value"
 
@@ -22,7 +23,9 @@ def check(browser: Browser, node: str) -> None:
     double_click(browser, node)
     unseen_schedule(browser, node)
     unseen_actor(browser, node)
-    browser.check_console("412 (Precondition Failed)")
+    unseen_job(browser, node)
+    unseen_pause(browser, node)
+    browser.check_console("412 (Precondition Failed)", "/v1/jobs/reused/")
 
 
 def put(node: str, key: str, value: str, **fields: Any) -> int:
@@ -164,3 +167,60 @@ def unseen_actor(browser: Browser, node: str) -> None:
     browser.act("actor seen", "Remove the actor", "✕ Remove the actor (actor seen): the actor seen has changed")
     assert send(node, "GET", path)["state"] == 2
     browser.open(f"http://{node}/ui")
+
+
+def unseen_job(browser: Browser, node: str) -> None:
+    """A retry runs no task that has ended since, and no button reaches a later job with the same name."""
+    path, subject = "/v1/jobs/reused", "job reused"
+
+    def create() -> list[str]:
+        send(node, "PUT", path, b"{}")
+        post(node, f"{path}/tasks", first=1, tasks=[{"kind": "reused", "queue": True}] * 3)
+        tasks = [task["id"] for task in send(node, "GET", f"{path}/tasks")["tasks"]]
+        post(node, f"/v1/tasks/{tasks[0]}/cancel")
+        return tasks
+
+    def remove() -> None:
+        post(node, f"{path}/cancel")
+        assert send(node, "GET", f"{path}?wait=15s")["has_ended"]
+        send(node, "DELETE", path)
+
+    tasks = create()
+    browser.open(f"http://{node}/ui#/jobs/reused")
+    browser.expect("Retry")
+    browser.stop_refreshing()
+    browser.run("window.prompt = () => '1'")
+    post(node, f"/v1/tasks/{tasks[1]}/cancel")
+    post(node, f"{path}/settings", set={"priority": 9})
+    for button in ("Retry", "Set the priority"):
+        browser.act(subject, button, f"✕ {button} ({subject}): it has changed")
+    job = send(node, "GET", path)
+    assert (job["cancelled"], job["priority"]) == (2, 9), job
+
+    remove()
+    create()
+    for button in ("Retry", "Pause", "Set the priority", "Cancel the job"):
+        browser.act(subject, button, f"✕ {button} ({subject})")
+    job = send(node, "GET", path)
+    assert (job["cancelled"], job["waiting"]) == (1, 2) and not job.get("is_paused") and not job.get("priority"), job
+    remove()
+
+
+def unseen_pause(browser: Browser, node: str) -> None:
+    """A task that was resumed elsewhere and has paused again stays paused."""
+    order = Workflow(node)
+    path = f"/v1/tasks/{order.task}"
+    order.begin()
+    order.suspend("charge", pause="the seen reason")
+    browser.open(f"http://{node}/ui#/tasks/{order.task}")
+    browser.expect("the seen reason")
+    browser.stop_refreshing()
+    post(node, f"{path}/resume")
+    order.begin()
+    order.suspend("charge", pause="another reason")
+    browser.act(f"wait of {order.task}", "Resume the task", "it has changed")
+    assert "another reason" in json.dumps(send(node, "GET", path)["pause"])
+    browser.open(f"http://{node}/ui")
+    post(node, f"{path}/cancel")
+    send(node, "DELETE", order.worker)
+    post(node, "/v1/tasks:purge", kind="order")

@@ -193,6 +193,17 @@ export async function readText(path, wait) {
 }
 
 /**
+ * Fails if these fields of an object differ from the shown ones. It guards a change that takes no revision.
+ * @param {string} path @param {any} shown @param {string[]} fields
+ */
+export async function requireUnchanged(path, shown, fields) {
+  const present = await (await ask(path, { headers: { accept: "application/json" } })).json();
+  if (fields.some((field) => present[field] !== shown[field])) {
+    throw new Error("it has changed since it was shown, so nothing was done");
+  }
+}
+
+/**
  * Returns the answer of a read, or null if the object does not exist.
  * @template T
  * @param {Promise<T>} answer

@@ -3,7 +3,7 @@
 // A sleep of a year would hide all other steps. So no wait takes more room than the longest code of a step.
 
 import { actions } from "./actions.js";
-import { Cached, change, clock, enc, may, read } from "./api.js";
+import { Cached, change, clock, enc, may, read, requireUnchanged } from "./api.js";
 import { BAR_MIN } from "./attempts.js";
 import { percent, sum } from "./charts.js";
 import { address, block, chip, flow, h, namedLink, remark, s, section, small, taskLink } from "./dom.js";
@@ -191,7 +191,7 @@ export function standing({ waits_for: step, pause }) {
 }
 
 /** Returns the actions that end the wait or the pause of a task. @param {Task} task */
-export function waitActions({ id, waits_for: step, pause }) {
+export function waitActions({ id, attempts, waits_for: step, pause }) {
   const post = (/** @type {string} */ verb, fields = {}) => change("POST", `/v1/tasks/${enc(id)}/${verb}`, fields);
   const { name = "", kind = "" } = step ?? {};
   const isWaiting = !pause && step && !step.children;
@@ -209,7 +209,9 @@ export function waitActions({ id, waits_for: step, pause }) {
     actions(`wait of ${id}`, [
       pause && {
         text: "Resume the task", ask: `Resume ${id}? Steps without a stored value will run again.`,
-        run: () => post("resume"), done: `${id} is resumed`,
+        // After another attempt, the task is paused for a reason that the user has not read.
+        run: () => requireUnchanged(`/v1/tasks/${enc(id)}`, { attempts }, ["attempts"]).then(() => post("resume")),
+        done: `${id} is resumed`,
       },
       isSignal && {
         text: "Send the signal", ask, run: (fields) => post(`signals/${enc(name)}`, fields),

@@ -1,7 +1,7 @@
 // Jobs with their progress, and one job with its failures and its tasks. Each read is bounded, however large the job is.
 
 import { actions } from "./actions.js";
-import { Cached, change, enc, may, optional, read } from "./api.js";
+import { Cached, change, enc, may, optional, read, requireUnchanged } from "./api.js";
 import { durationOf } from "./attempts.js";
 import { percent } from "./charts.js";
 import { LOST_WARNING, errorOf, mayReplay } from "./dead.js";
@@ -160,6 +160,7 @@ function orders(job) {
   // With the id, the cluster refuses the change if another job has taken the name.
   const post = (/** @type {string} */ verb, fields = {}) =>
     change("POST", `/v1/jobs/${enc(name)}/${verb}`, { id, ...fields }, { wait: CHANGE_MAX });
+  const unchanged = (/** @type {string[]} */ ...fields) => requireUnchanged(`/v1/jobs/${enc(name)}`, job, fields);
   /** @param {boolean} withLost @returns {Promise<number>} */
   const retryAll = async (withLost, after = 0) => {
     const { retried, next } = await post("retry", { lost: withLost, after });
@@ -167,9 +168,10 @@ function orders(job) {
   };
   /** @param {string} text @param {boolean} withLost */
   const retry = (text, withLost) => kinds.every(mayReplay) && {
-    text, run: () => retryAll(withLost), done: (/** @type {number} */ count) => `${counted(count, "task")} retried`,
+    text, run: () => unchanged("failed", "cancelled", "lost").then(() => retryAll(withLost)),
+    done: (/** @type {number} */ count) => `${counted(count, "task")} retried`,
     ask: `Run all ${withLost ? "failed, lost" : "failed"} and cancelled tasks of ${name} again ` +
-      `(${number(failed + cancelled + (withLost ? lost : 0))} so far)? ${withLost ? LOST_WARNING : ""}`,
+      `(${number(failed + cancelled + (withLost ? lost : 0))})? ${withLost ? LOST_WARNING : ""}`,
   };
   return !owner && may("submitter") && actions(`job ${name}`, [
     failed + cancelled > 0 && retry("Retry", false),
@@ -180,8 +182,8 @@ function orders(job) {
         text: "Set the priority", done: `${name} has the new priority`,
         ask: () => prompt(`Priority of the tasks of ${name}; higher priorities start first`, `${job.priority ?? 0}`)?.trim(),
         // The node refuses a string, whereas NaN would become null and change nothing.
-        run: (/** @type {string} */ text) =>
-          post("settings", { set: { priority: Number.isFinite(Number(text)) ? Number(text) : text } }),
+        run: (/** @type {string} */ text) => unchanged("priority").then(() =>
+          post("settings", { set: { priority: Number.isFinite(Number(text)) ? Number(text) : text } })),
       },
       { text: "Cancel the job", ask: `Cancel the job ${name}?`, run: () => post("cancel"), done: `${name} is cancelled` },
     ],
