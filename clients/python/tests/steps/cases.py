@@ -243,11 +243,13 @@ class InThreads(Base):
         assert [step.name for step in task.steps() if step.state == "done"] == ["slow"]
 
     def test_a_wait_within_a_timeout_is_watched_until_that_expires(self) -> None:
-        task = self.client.submit(events.limited_wait, 3600)
-        self.until(task.steps)
-        task.signal("go", 1)
-        assert (task.result(60), task.status()["attempts"]) == (1, 1)
-        self.check_pause(self.client.submit(events.limited_wait, 0.01), "", "has cancelled the wait `go`")
+        with mock.patch("tenure._workflows.operations.BUSY_MAX", 3600):
+            task = self.client.submit(events.limited_wait, 3600)
+            self.until(task.steps)
+            task.signal("go", 1)
+            assert (task.result(60), task.status()["attempts"]) == (1, 1)
+            for is_stored in (True, False):
+                self.check_pause(self.client.submit(events.expiring_wait, is_stored), "", "has cancelled the wait `go`")
 
     def test_a_timeout_that_keeps_a_task_awake_pauses_it(self) -> None:
         with mock.patch("tenure._workflows.operations.BUSY_MAX", 0.05):

@@ -71,6 +71,19 @@ async def limited_wait(seconds: float) -> Any:
 
 
 @tenure.task(retries=0)
+async def expiring_wait(is_stored: bool) -> None:
+    """Let a timeout expire after its wait was stored, or in the iteration of the event loop in which it begins."""
+    run = tenure.current()
+    wait = asyncio.ensure_future(run.signal_async("go"))
+    if is_stored:
+        await until(lambda: (workflow := state_of(run).steps.workflow) and workflow.operations.parked)
+        await asyncio.wait_for(wait, 0.001)
+    else:
+        asyncio.get_running_loop().call_later(0, wait.cancel)
+        await asyncio.wait([wait])
+
+
+@tenure.task(retries=0)
 async def race_of_asyncio() -> None:
     run = tenure.current()
     racers = [*map(asyncio.ensure_future, (run.step_async("fast", text), run.signal_async("slow")))]

@@ -99,7 +99,9 @@ class WithoutCluster(Anywhere, unittest.TestCase):
 
     def test_a_timeout_around_a_wait_lets_the_signal_of_the_test_through(self) -> None:
         assert self.finish(events.limited_wait.with_args(3600), go=1) == 1
-        self.assertRaisesRegex(tenure.Fatal, "its own `timeout`", self.finish, events.limited_wait.with_args(0.01))
+        for is_stored in (True, False):
+            call = events.expiring_wait.with_args(is_stored)
+            self.assertRaisesRegex(tenure.Fatal, "cancelled the wait `go`.*its own `timeout`", self.finish, call)
 
     def test_a_spawned_task_runs_once_after_its_parent(self) -> None:
         *ids, one, two = self.finish(branches.spawning.with_args("spawned"))

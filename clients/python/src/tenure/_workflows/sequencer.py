@@ -88,7 +88,8 @@ class Sequencer:
     def add(self, operation: Operation) -> None:
         self._open.add(operation)
         if self._task is None or self._task.done():
-            self.is_reacting = True
+            # A timeout that is due already runs before the new task can see it.
+            self.is_reacting = activity_of(self._operations.attempt, 0) is not Activity.TIMEOUT
             # In an empty context, the task does not count as work of the function. It is created directly, because a
             # task factory might start it eagerly.
             self._task = Context().run(asyncio.Task, self._run())
