@@ -179,7 +179,8 @@ class Programs(unittest.TestCase):
 
     def test_the_first_pauses_take_the_leadership_round_and_cost_leases_and_changes(self) -> None:
         with everything.running() as cluster:
+            until(cluster.election("boss").leader)
             faults = cluster.faults.run(everything.workload(cluster), concurrency=4, duration=0, faults=["pause"])
             assert {node for fault in faults for node in fault.nodes} == {0, 1, 2}
             assert cluster.faults.situations == ["paused-holder", "returning-leader", "lost-lease", "watch-gap"]
-            assert {"resynced", "led-again"} <= everything.experiences(cluster)
+            until(lambda: {"resynced", "led-again"} <= everything.experiences(cluster))

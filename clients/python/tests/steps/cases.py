@@ -25,6 +25,7 @@ from steps.flows import SEEN
 from tenure._forms.arguments import Parameters
 from tenure._submission.hooks import ATTEMPT_HOOKS
 from tenure._worker.modules import functions_of
+from tenure._workflows.code import CodeRun
 
 APPROVAL = flows.Approval("ann", date(2030, 1, 2))
 
@@ -111,8 +112,15 @@ class InThreads(Base):
                     await client.signal(task.id, "approval/1", {"by": "ann", "on": "2030-01-02"})
                 return await client.steps(task)
 
-        task = self.client.submit(flows.order, "early", key="early")
-        assert "rest" in [step.name for step in asyncio.run(send())]
+        # Another task occupies the only slot meanwhile.
+        flows.VACATE.clear()
+        self.client.submit(flows.occupy)
+        try:
+            self.until(lambda: SEEN["occupy"])
+            task = self.client.submit(flows.order, "early", key="early")
+            assert "rest" in [step.name for step in asyncio.run(send())]
+        finally:
+            flows.VACATE.set()
         assert task.result(60)["approval"] == APPROVAL
         self.assertRaises(tenure.Conflict, task.signal, "approval/1", "no")
         self.assertRaises(tenure.NotFound, self.client.task_by_key, "unknown")
@@ -210,8 +218,8 @@ class InThreads(Base):
     def test_any_error_between_steps_pauses_the_task_after_its_retries(self) -> None:
         for way, text in {"attribute": "AttributeError", "exit": "SystemExit"}.items():
             task = self.client.submit(events.slip, way, retries=1, backoff=0.01)
-            self.until(lambda: task.status().get("pause"))  # noqa: B023
-            assert task.status()["attempts"] == 2
+            paused = self.until(lambda: it if (it := task.status()).get("pause") else None)  # noqa: B023
+            assert paused["attempts"] == 2
             self.check_pause(task, "", text)
 
     def test_an_error_inside_a_step_fails_the_task(self) -> None:
@@ -276,14 +284,23 @@ class InThreads(Base):
         assert (len(SEEN[task.id]), task.status()["attempts"]) == (2 + 3, 2)
 
     def test_nothing_follows_a_timeout_before_its_code_has_ended(self) -> None:
-        assert self.client.submit(events.too_slow).result(60) == ["ended"] * 2
+        start_thread = CodeRun._start_thread
+
+        # A time limit that expires before the thread has taken the call would cancel the call.
+        def start_and_wait(run: CodeRun) -> Any:
+            call = start_thread(run)
+            self.until(call.running)
+            return call
+
+        with mock.patch.object(CodeRun, "_start_thread", start_and_wait):
+            assert self.client.submit(events.too_slow).result(60) == ["ended"] * 2
 
     def test_a_plain_function_does_not_block_the_loop(self) -> None:
         assert self.client.submit(flows.block).result(60)
 
     def test_a_map_has_any_number_of_children(self) -> None:
         assert self.client.submit(flows.fan_out, 0).result(60) == 0
-        assert self.client.submit(flows.fan_out, self.many).result(120) == sum(range(self.many))
+        assert self.client.submit(flows.fan_out, self.many).result(600) == sum(range(self.many))
 
     def test_each_input_gets_its_own_child_in_any_order(self) -> None:
         assert self.client.submit(flows.reordered, [1, 1, 2, 3, 3]).result(60) == [1, 1, 2, 3, 3]

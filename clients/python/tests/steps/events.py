@@ -179,7 +179,7 @@ async def cancel_sibling(is_race: bool, is_parked: bool) -> None:
     await until(lambda: state_of(run).steps.workflow.operations.parked or state_of(run).steps.running)
     if is_race:
         await run.step_async("fast", text)
-    await asyncio.sleep(0.05)
+    await until(lambda: not state_of(run).steps.workflow.operations.sequencer().is_reacting)
     slow.cancel()
     if not is_race:
         raise NameError("loger")

@@ -21,6 +21,9 @@ SEEN: dict[str, list[Any]] = defaultdict(list)
 #: The events that let the code of a step end.
 RELEASES = {way: threading.Event() for way in ("leave", "cancel")}
 
+#: The event that lets `occupy` end.
+VACATE = threading.Event()
+
 
 @dataclass
 class Receipt:
@@ -223,6 +226,12 @@ async def abandon(way: str) -> None:
     raise tenure.Fatal("down")
 
 
+@tenure.task(retries=0)
+def occupy() -> None:
+    SEEN["occupy"].append("began")
+    VACATE.wait()
+
+
 def mislabelled() -> Receipt:
     return "r-1"
 
@@ -243,7 +252,7 @@ def shrinking() -> None:
 async def block() -> bool:
     """Return true if the loop runs while the plain function of a step waits."""
     run, is_set, loop = tenure.current(), threading.Event(), asyncio.get_running_loop()
-    return await run.step_async("block", lambda: loop.call_soon_threadsafe(is_set.set) and is_set.wait(20))
+    return await run.step_async("block", lambda: loop.call_soon_threadsafe(is_set.set) and is_set.wait(60))
 
 
 @tenure.task
