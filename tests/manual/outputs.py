@@ -17,11 +17,15 @@ MASKS = {
 }
 # A line that stands for any number of lines.
 GAP = "..."
+# The notice of a client whose task has not begun yet, for example because its worker is still starting.
+WAIT_NOTICE = re.compile(r"\bTASK waits: ")
 
 
 def fits(command: Command, output: str) -> bool:
     """Return true if a command has printed what its page shows."""
     shown, real = masked(command.output, command), masked(output, command)
+    if not any(map(WAIT_NOTICE.search, shown)):
+        real = [line for line in real if not WAIT_NOTICE.search(line)]
     if "keeps running" in command.flags:
         shown.append(GAP)
     if "unordered" in command.flags:
