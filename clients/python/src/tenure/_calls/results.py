@@ -15,7 +15,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._attempt.state import state_of
-from .._forms.annotations import check_returned
+from .._forms.annotations import check_subclasses
+from .._forms.codecs import PLAIN
 from .._forms.fields import result_of
 from .._forms.values import dumps
 from ..errors import Fatal, Invalid, Mistake
@@ -30,8 +31,8 @@ def output_of(attempt: Attempt, result: Any) -> bytes:
     try:
         # An empty output stands for no result, as in Rust.
         output = b"" if result is None else dumps(result).encode()
-        function = state_of(attempt).assignment.function
-        check_returned(result, function and function.function)
+        if type(result) not in PLAIN and (function := state_of(attempt).assignment.function):
+            check_subclasses(_unwrapped(function, result), *function._parameters.returned)
     except Exception as error:
         raise _unsendable(attempt, f"the result cannot be sent: {error}") from error
     if len(output) > OUTPUT_MAX:
@@ -58,8 +59,7 @@ def read_result(function: TaskFunction[Any, Any] | None, view: Mapping[str, Any]
 
 def typed_result(function: TaskFunction[Any, Any], value: Any) -> Any:
     """Return a decoded output as its function annotates it. Raises :class:`ValueError` if it is invalid."""
-    value = function._shown_result(value) if function._shown_result else value
-    return function._parameters.result.fitted(value)
+    return function._parameters.result.fitted(_unwrapped(function, value))
 
 
 def effects_of(attempt: Attempt) -> list[Any]:
@@ -74,6 +74,11 @@ def effects_of(attempt: Attempt) -> list[Any]:
 def way_out(task: str) -> str:
     """Return the advice that ends the message of a task that has paused because of a mistake."""
     return f"correct that and run `tenure task resume {task}`, or add `--result VALUE` to end the task"
+
+
+def _unwrapped(function: TaskFunction[Any, Any], output: Any) -> Any:
+    """Return the value in an output that may have an envelope."""
+    return function._shown_result(output) if function._shown_result else output
 
 
 def _unsendable(attempt: Attempt, why: str) -> Fatal:

@@ -42,10 +42,14 @@ def fitted(value: Any, wanted: Any) -> Any:
 def check_returned(value: Any, function: object) -> None:
     """Raise :class:`TypeError` if the readers of a function's value would rebuild a subclass without its attributes."""
     if type(value) not in PLAIN:
-        shape, has_subclass = _shape_of(returned_by(function))
+        check_subclasses(value, *_shape_of(returned_by(function)))
+
+
+def check_subclasses(value: Any, shape: Shape, has_subclass: bool) -> None:
+    """Raise :class:`TypeError` if readers with this shape would rebuild a subclass without its attributes."""
+    if has_subclass:
         with suppress(ValueError):  # The readers notice and report a value that does not fit.
-            if has_subclass:
-                shape.restore(value, builds=False)
+            shape.restore(value, builds=False)
 
 
 def _shape_of(wanted: Any) -> tuple[Shape, bool]:

@@ -31,7 +31,7 @@ from .expected import Expected, ExpectedArguments
 from .foreign import NO_ARGUMENTS, Arguments, readings_of
 from .hints import scope_of
 from .released.inputs import CallEncoder, Header, Origin, check_claims
-from .shapes import ANY, NONE, Reader
+from .shapes import ANY, NONE, Reader, Shape
 from .values import TAG
 
 _TAG = TAG.encode()
@@ -180,11 +180,17 @@ class Parameters:
     @cached_property
     def result(self) -> Expected:
         """The annotation of the result. The annotation ``None`` means an unused result, and accepts any value."""
-        shape = Reader().shape_of(self._signature.return_annotation, scope_of(self._function))
+        shape, _ = self.returned
         # Skip this package's own wrappers, which have `_is_transparent`. Any further wrapper may change the result.
         inner = inspect.unwrap(self._function, stop=lambda layer: not hasattr(type(layer), "_is_transparent"))
         subject = f"the result of `{self._name}`"
         return Expected(subject, ANY if shape is NONE else shape, decorator_may_convert=hasattr(inner, "__wrapped__"))
+
+    @cached_property
+    def returned(self) -> tuple[Shape, bool]:
+        """The shape of the result, and true if it names a subclass that is sent as its base class."""
+        reader = Reader()
+        return reader.shape_of(self._signature.return_annotation, scope_of(self._function)), reader.has_subclass
 
     @property
     def _name(self) -> str:

@@ -91,6 +91,12 @@ class WithoutCluster(TestCase):
             self.assertRaisesRegex(tenure.Fatal, outside, tenure.testing.run, notify.with_args())
         self.assertEqual(tasks.seen, ["inside"])
 
+    def test_a_result_that_would_lose_attributes_is_refused(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            plain, numbered = tasks.read_page.enqueue(None), tasks.read_page.enqueue(2)
+        self.assertEqual(plain.return_value, ["line"])
+        self.assertIn("would lose its attributes", numbered.errors[0].traceback)
+
     def test_the_last_definition_of_a_path_runs(self):
         with self.captureOnCommitCallbacks(execute=True):
             result = twice.enqueue()

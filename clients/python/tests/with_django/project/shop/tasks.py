@@ -111,6 +111,18 @@ def repeat(text, times):
     return text * times
 
 
+class Page(list):
+    pass
+
+
+@interface.task
+def read_page(number) -> Page:
+    page = Page(["line"])
+    if number:
+        page.number = number
+    return page
+
+
 @interface.task
 def leave():
     raise SystemExit(3)
