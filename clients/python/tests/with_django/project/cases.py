@@ -97,6 +97,14 @@ class WithoutCluster(TestCase):
         self.assertEqual(plain.return_value, ["line"])
         self.assertIn("would lose its attributes", numbered.errors[0].traceback)
 
+    def test_a_result_that_a_worker_would_refuse_fails_its_task(self):
+        page = tenure.task(name="page")(tasks.read_page.func)
+        large = tenure.task(name="large")(tasks.repeat.func)
+        with self.assertLogs("tenure", "ERROR"), self.captureOnCommitCallbacks(execute=True):
+            failed = {"would lose its attributes": page.delay(2), "more than the": large.delay("x", 2**20)}
+        for text, task in failed.items():
+            self.assertRaisesRegex(tenure.TaskFailed, text, task.result)
+
     def test_the_last_definition_of_a_path_runs(self):
         with self.captureOnCommitCallbacks(execute=True):
             result = twice.enqueue()

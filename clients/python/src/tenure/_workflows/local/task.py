@@ -31,6 +31,7 @@ from weakref import WeakKeyDictionary
 from ..._attempt.context import CURRENT
 from ..._attempt.host import NO_HOST
 from ..._attempt.state import Assignment, state_of
+from ..._calls.results import output_of
 from ..._calls.retries import message_of
 from ..._forms.released.inputs import Header, header_in
 from ..._forms.values import dumps
@@ -126,7 +127,9 @@ class LocalTask:
         try:
             # If a step has ended the attempt, ``Settling`` raises that exception, whatever the function does next.
             with Settling(attempt):
-                return self._enter(attempt)
+                result = self._enter(attempt)
+                output_of(attempt, result)  # This refuses a result that a worker would refuse.
+                return result
         except Suspended as ending:
             raise _stuck_at(ending) from ending.__cause__
 
