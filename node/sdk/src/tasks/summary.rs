@@ -10,7 +10,7 @@ use api::text::truncated;
 use api::types::Schedule;
 use protocol::access::EXEC;
 use protocol::state::TaskDetails;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::handler::word::Word;
 
@@ -29,8 +29,10 @@ pub fn summarize(task: &TaskDetails) -> Option<String> {
 /// Returns the named arguments in the beginning of a call from Python, or else the whole input. All such calls begin
 /// with the same words, which would fill a narrow column.
 pub(super) fn arguments_in(input: &[u8]) -> &[u8] {
-    let arguments = input.strip_prefix(br#"{"$tenure": "call", "kwargs": "#);
-    arguments.map_or(input, |rest| rest.strip_suffix(b"}").unwrap_or(rest))
+    let Some(rest) = input.strip_prefix(br#"{"$tenure": "call", "kwargs": "#) else { return input };
+    // Further fields of the call may follow the arguments, unless these are cut.
+    let mut json = CutJson(rest);
+    if json.take::<IgnoredAny>().is_some() { &rest[..rest.len() - json.0.len()] } else { rest }
 }
 
 /// Returns the command in the beginning of a JSON array of words, followed by `...` if it is cut.
@@ -98,6 +100,9 @@ mod tests {
         for (input, shown) in [
             (r#"{"$tenure": "call", "kwargs": {"n": 7}}"#, r#"{"n": 7}"#),
             (r#"{"$tenure": "call", "kwargs": {"n": 7"#, r#"{"n": 7"#),
+            (r#"{"$tenure": "call", "kwargs": {"n": 7}, "declared": ["n"]}"#, r#"{"n": 7}"#),
+            (r#"{"$tenure": "call", "kwargs": {"n": 7}, "decl"#, r#"{"n": 7}"#),
+            (r#"{"$tenure": "call", "kwargs": {"n": {"m": 7}"#, r#"{"n": {"m": 7}"#),
             (r#"{"n": 7}"#, r#"{"n": 7}"#),
         ] {
             assert_eq!(arguments_in(input.as_bytes()), shown.as_bytes(), "{input}");
