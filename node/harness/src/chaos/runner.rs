@@ -224,7 +224,7 @@ impl<T: Target> Runner<'_, T> {
     async fn look(&mut self) -> Vec<Holder> {
         let holders = self.read_holders().await;
         holders.unwrap_or_else(|error| {
-            self.target.timeline().note(format_args!("the next fault cannot aim at a holder: {error}"));
+            self.target.timeline().record(Event::Warning, &format!("the next fault cannot aim at a holder: {error}"));
             Vec::new()
         })
     }
