@@ -17,6 +17,7 @@ from mock_cluster import MockCluster
 from waiting import until
 
 import tenure
+from tenure._testing.cluster import running
 from tenure._worker.children import Child
 from tenure._worker.messages import Channel, Exit, Failed, Start, Stop
 from tenure._worker.runner import Runner
@@ -425,6 +426,15 @@ class Workers(Cluster):
         assert first.result(20) == 1
         self.until(lambda: not cluster.workers)
         assert cluster.tasks[second.id]["attempts"] == 0
+
+    def test_a_new_worker_waits_for_a_master_longer_than_its_client_does(self) -> None:
+        cluster, client = self.start()
+        notes: list[str] = []
+        cluster.fault = lambda *_: None if notes else (503, {"code": "no-quorum", "detail": "no quorum"})
+        worker = tenure.Worker([double], client=tenure.Client(cluster.nodes, timeout=1.0), note=notes.append)
+        with running(worker):
+            assert notes[0].startswith("waits up to 60 s for a node")
+            assert client.submit(double, 2).result(60) == 4
 
     @mock.patch("tenure._worker.supervisor.FIRST_NODE_TIMEOUT", 0.0)
     def test_a_worker_without_a_cluster_says_so(self) -> None:
