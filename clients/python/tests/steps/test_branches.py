@@ -103,6 +103,11 @@ class WithoutCluster(Anywhere, unittest.TestCase):
             call = events.expiring_wait.with_args(is_stored)
             self.assertRaisesRegex(tenure.Fatal, "cancelled the wait `go`.*its own `timeout`", self.finish, call)
 
+    @unittest.skipIf(sys.version_info < (3, 12), "`wait_for` does not begin the wait")
+    def test_a_timeout_whose_deadline_has_passed_pauses_the_task(self) -> None:
+        call = events.limited_wait.with_args(1e-12)
+        self.assertRaisesRegex(tenure.Fatal, "cancelled the wait `go`", self.finish, call)
+
     def test_a_spawned_task_runs_once_after_its_parent(self) -> None:
         *ids, one, two = self.finish(branches.spawning.with_args("spawned"))
         assert len({*ids}) == 2 and SEEN["spawned"] == [one, two]

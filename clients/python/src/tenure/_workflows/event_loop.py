@@ -61,7 +61,7 @@ def activity_of(attempt: Attempt, iteration: int) -> Activity:
             continue
         if handle._context.get(STEP) is not None:
             activity = max(activity, Activity.STEP)
-        elif isinstance(handle, asyncio.TimerHandle) and not _ends_sleep(handle):
+        elif _is_timeout(handle):
             return Activity.TIMEOUT
         else:
             activity = Activity.FUNCTION
@@ -119,6 +119,13 @@ def _timers_of(attempt: Attempt) -> Iterator[asyncio.TimerHandle]:
         context = getattr(timer, "_context", {})
         if not timer.cancelled() and context.get(CURRENT) is attempt and context.get(STEP) is None:
             yield timer
+
+
+def _is_timeout(handle: Any) -> bool:
+    """Return true if a ready callback is a timeout. ``asyncio.timeout`` sets no timer if its deadline has passed."""
+    if isinstance(handle, asyncio.TimerHandle):
+        return not _ends_sleep(handle)
+    return getattr(handle._callback, "__name__", "") == "_on_timeout"
 
 
 def _ends_sleep(timer: Any) -> bool:
