@@ -15,12 +15,18 @@ impl App {
     where
         F: Future<Output = Response> + Send + 'static,
     {
-        Self(Arc::new(move |request| Box::pin(answer(request))))
+        Self(Arc::new(move |request| boxed_in_place(|| answer(request))))
     }
 
     pub(crate) fn answer(&self, request: Request) -> BoxFuture<'static, Response> {
         self.0(request)
     }
+}
+
+/// Boxes a large future. The memory is allocated first, so the future is not built on the stack and then copied.
+fn boxed_in_place<F: Future + Send + 'static>(make: impl FnOnce() -> F) -> BoxFuture<'static, F::Output> {
+    let future: Box<F> = Box::write(Box::new_uninit(), make());
+    Box::into_pin(future)
 }
 
 #[cfg(test)]

@@ -62,7 +62,8 @@ impl HttpState {
         match self.cluster_id().await {
             Some(own) if *named == own => Ok(()),
             Some(_) => {
-                self.confirm_own_cluster(headers).await?;
+                // Each request would carry the memory of this read, if that were not boxed.
+                Box::pin(self.confirm_own_cluster(headers)).await?;
                 let why = format!("the session belongs to another cluster than the node {}", self.node.identity().name);
                 Err(Diagnostic::new(Code::NoSession, why)
                     .hint("this cluster was restored or rebuilt, so open a new session"))

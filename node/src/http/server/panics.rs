@@ -15,7 +15,9 @@ use super::entrance::NextLayer;
 /// Passes a request on. If that panics, logs the request and responds with an internal error.
 pub(crate) async fn answer(request: Box<Request>, next: impl NextLayer) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {
+    // The future has kilobytes, and each wrapper that owned it would copy it.
+    let answer = std::pin::pin!(next.run(request));
+    AssertUnwindSafe(answer).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!(%method, path = uri.path(), "the handler of a request has panicked");
         Diagnostic::new(Code::Internal, "the node hit a bug while it handled this request")
             .hint("its log has the details; please report them")

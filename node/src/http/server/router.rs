@@ -64,14 +64,14 @@ impl HttpRouter {
     }
 
     /// Handles a request. The handler of `GET` also serves `HEAD`.
-    pub(super) async fn answer(&self, state: &HttpState, request: Box<Request>) -> Response {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
-        let result = self.call(state, request).await;
-        let response = result.inspect_err(|error| auditing::record_refusal(&method, &uri, error)).into_response();
+    pub(super) async fn answer(&self, state: &HttpState, mut request: Box<Request>) -> Response {
+        let result = self.call(state, &mut request).await;
+        let (method, uri) = (request.method(), request.uri());
+        let response = result.inspect_err(|error| auditing::record_refusal(method, uri, error)).into_response();
         if method == Method::HEAD { without_body(response) } else { response }
     }
 
-    async fn call(&self, state: &HttpState, mut request: Box<Request>) -> Result<Response, Diagnostic> {
+    async fn call(&self, state: &HttpState, request: &mut Request) -> Result<Response, Diagnostic> {
         let (headers, body) = (take(request.headers_mut()), take(request.body_mut()));
         let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
         client_release::check(&headers)?;
