@@ -65,7 +65,8 @@ struct InstanceRecord {
     token: Fence,
     /// The call depth of the batch that has started the instance, or from which it got its last message.
     depth: u8,
-    has_taken_message: bool,
+    /// True once its end cannot be a failed start: it has taken a message, or the host has told it to stop.
+    has_started_well: bool,
 }
 
 #[derive(Debug)]
@@ -188,7 +189,7 @@ impl HostedActor {
                 work_since: cx.now,
                 token,
                 depth,
-                has_taken_message: false,
+                has_started_well: false,
             });
             // The shard counts its instances by depth, for `takes`.
             cx.shard.add_instance(depth);
@@ -220,7 +221,7 @@ impl HostedActor {
             return self.queue.push_front(batch);
         }
         if outcome != MessageOutcome::NotTaken {
-            (instance.has_taken_message, self.failed_starts, self.has_warned) = (true, None, false);
+            (instance.has_started_well, self.failed_starts, self.has_warned) = (true, None, false);
         }
         // A message that was not taken waits for the next instance. The failure of a cast is recorded in its batch. The
         // driver reports the outcome of a call separately.
@@ -246,7 +247,7 @@ impl HostedActor {
         // The rest handles a failed start: an instance that has ended before its first message, although messages wait
         // and the host has not stopped it for a move.
         let has_stopped_for_move = cx.shard.revoked_at.is_some() && end == InstanceEnd::Orderly;
-        if instance.has_taken_message || self.queue.is_empty() || has_stopped_for_move {
+        if instance.has_started_well || self.queue.is_empty() || has_stopped_for_move {
             return;
         }
         let reason = match end {
@@ -319,7 +320,7 @@ impl HostedActor {
             }
             let instance = self.instance.as_mut().expect("the instance is idle");
             if batch.is_subscription {
-                (instance.has_taken_message, self.failed_starts) = (true, None);
+                (instance.has_started_well, self.failed_starts) = (true, None);
                 cx.open_feed(batch.from, next.message.id);
                 self.queue.push_front(batch);
                 continue;
@@ -342,7 +343,9 @@ impl HostedActor {
     }
 
     fn stop(&mut self, cx: &mut HostContext<'_>) {
-        self.instance.as_mut().expect("the instance is idle").enter(InstancePhase::Stopping, cx.now);
+        let instance = self.instance.as_mut().expect("the instance is idle");
+        instance.has_started_well = true;
+        instance.enter(InstancePhase::Stopping, cx.now);
         cx.orders.push(ShardHostOrder::Stop(cx.key.clone()));
     }
 

@@ -261,6 +261,23 @@ fn h18_a_failed_start_fails_the_calls_and_keeps_the_casts() {
 }
 
 #[test]
+fn h18_an_actor_that_is_stopped_before_its_first_message_has_not_failed_to_start() {
+    let mut script = Script::new(SETTINGS);
+    let returned = script.batch("a");
+    script.deliver(&returned);
+    script.tell_host(ShardHostInput::Quiesce(NodeId(SENDER.node.0 + 1)));
+    script.tell_host(ShardHostInput::Started("a".into()));
+    assert_eq!(script.wait(SETTINGS.idle_timeout), [ShardHostOrder::Stop("a".into())]);
+
+    script.respond(Response::Retry(returned.id));
+    script.submit("a", 0, Some(1));
+    let batch = sent(script.show_placement()).0;
+    assert_eq!(script.deliver_nested(&batch, 1), []);
+    let stopped = ShardHostInput::Stopped("a".into(), InstanceEnd::Orderly);
+    assert_eq!(script.tell_host(stopped), [start(&batch, batch.fence, 1)]);
+}
+
+#[test]
 fn h20_a_shard_that_moves_takes_the_calls_that_are_deeper_than_a_running_handler() {
     let mut script = Script::new(SETTINGS);
     let shard = |key: &str| shard_of(key.as_bytes(), SETTINGS.shards);
