@@ -51,6 +51,8 @@ pub enum Body {
     Clock(ClockMessage),
     /// Replica to replica, since version 12: the progress of a shutdown.
     Departure(Departure),
+    /// The response to [`Departure::Serving`]: the least progress among the other nodes that shut down.
+    SlowestDeparture(Departure),
 }
 
 /// The priority class of a message. Each link has one flow-control window per class.
@@ -89,7 +91,9 @@ impl Body {
                 MessageClass::Control
             }
             Self::ToWorker(master::ToWorker::Welcome { .. }) => MessageClass::Control,
-            Self::Founding(_) | Self::Leads(_) | Self::Clock(_) | Self::Departure(_) => MessageClass::Control,
+            Self::Founding(_) | Self::Leads(_) | Self::Clock(_) | Self::Departure(_) | Self::SlowestDeparture(_) => {
+                MessageClass::Control
+            }
             Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => MessageClass::Bulk,
             Self::Image(_) | Self::Archive(_) => MessageClass::Control,
             Self::Response(client::Response {

@@ -215,6 +215,8 @@ state::deliberate_bugs! {
     ReliesOnSilentVoters,
     /// Lets a voter that shuts down also wait for the nodes that have finished (F47).
     AwaitsFinishedNodes,
+    /// Lets a node without the log rely on the announcements of shutdowns, which it does not get (F48).
+    OverlooksLeavingNodes,
     /// Opens a link to a peer with another history, such as a clone from a drill (F45).
     ComparesNoHistories,
     /// Lets voters elect a leader without a committed entry that a linked peer has named (E13).

@@ -107,9 +107,9 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
         },
         Body::Departure(departure) => match departure {
             Departure::Working | Departure::Finished => true,
-            Departure::Staying => false,
+            Departure::Staying | Departure::Serving(_) => false,
         },
-        Body::Response(_) | Body::Leads(_) => false,
+        Body::Response(_) | Body::Leads(_) | Body::SlowestDeparture(_) => false,
     }
 }
 

@@ -21,6 +21,7 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
         Body::Leads(span) => LocalInput::Replica(replica::Input::Leads { from, span }),
         Body::Clock(message) => LocalInput::Replica(replica::Input::Clock { from, message }),
         Body::Departure(departure) => LocalInput::Replica(replica::Input::Departure { from, incarnation, departure }),
+        Body::SlowestDeparture(departure) => LocalInput::Replica(replica::Input::SlowestDeparture(departure)),
         Body::ToWorker(message) => LocalInput::Worker(worker::Input::Message { from, message }),
         Body::ToMaster(message) => LocalInput::Master(master::Input::Message { from, incarnation, message }),
         Body::ToOutside(to, message) => {

@@ -30,7 +30,7 @@ pub(crate) use self::assembly::client_config;
 use self::assembly::{RuntimeParts, begin, end};
 pub use self::handles::{MembershipFeed, StatusReader, Traces, WorkerFeed};
 pub use self::settings::{NoteFiles, Settings, StartError, Storage, Transport};
-use self::succession::{await_quorum_of, hand_over, stay_while_needed};
+use self::succession::{await_departures, await_quorum_of, hand_over, stay_while_needed};
 use crate::Boxed;
 use crate::actor_thread::{ActorThread, Frozen};
 use crate::client::ClientHandle;
@@ -182,6 +182,13 @@ impl NodeRuntime {
         self.parts.outbound.deliver(LocalInput::Replica(replica::Input::Depart(Departure::Working)));
     }
 
+    /// Announces that this node has done its own work up to this round, and waits until the other nodes that shut down
+    /// have come as far. Returns false if all of them have finished. Cancellation safe.
+    pub async fn end_round(&self, round: u8) -> bool {
+        self.parts.outbound.deliver(LocalInput::Replica(replica::Input::Depart(Departure::Serving(round))));
+        await_departures(&self.parts, Departure::Serving(round)).await != Departure::Finished
+    }
+
     /// Takes no new work, and waits at most `drain` for running attempts. Everything else keeps running until
     /// [`Self::shutdown`], which also explains `quorum_gone`.
     pub async fn finish_attempts(&self, drain: Duration, quorum_gone: impl Future<Output = ()>) {
@@ -209,22 +216,24 @@ impl NodeRuntime {
         quorum_gone: impl Future<Output = ()>,
         last_calls: impl Future<Output = ()>,
     ) {
-        self.shutdown_after(drain, quorum_gone, async {}, last_calls).await;
+        self.shutdown_after(drain, quorum_gone, async {}, async {}, last_calls).await;
     }
 
-    /// Does the same as [`Self::shutdown`], and awaits `last_work` after the attempts, while client and links still
-    /// work.
+    /// Does the same as [`Self::shutdown`], and awaits two further futures after the attempts, while client and links
+    /// still work. `last_messages` gets the rest of `drain`, and the other leaving nodes stay for it. `last_work`
+    /// follows when no node needs this one any more.
     pub async fn shutdown_after(
         self,
         drain: Duration,
         quorum_gone: impl Future<Output = ()>,
+        last_messages: impl Future<Output = ()>,
         last_work: impl Future<Output = ()>,
         last_calls: impl Future<Output = ()>,
     ) {
         let Self { parts, actor_thread } = self;
         parts.outbound.deliver(LocalInput::Replica(replica::Input::Leave));
         tokio::select! {
-            () = leave(&parts, drain) => {}
+            () = leave(&parts, drain, last_messages) => {}
             () = idle_without_quorum(&parts, quorum_gone) => tracing::info!(
                 target: "actors::host",
                 "too few voters are left for a quorum: this node stops without waiting for a new leader"
@@ -245,7 +254,7 @@ impl NodeRuntime {
 }
 
 /// Transfers leadership, ends the work of this node, and returns when the master knows and no other node needs it.
-async fn leave(parts: &RuntimeParts, drain: Duration) {
+async fn leave(parts: &RuntimeParts, drain: Duration, last_messages: impl Future<Output = ()>) {
     let began = tokio::time::Instant::now();
     let time_left = || drain.saturating_sub(began.elapsed());
     // `hand_over` transfers leadership, and returns the nodes that have responded to this leader.
@@ -257,6 +266,7 @@ async fn leave(parts: &RuntimeParts, drain: Duration) {
         // timeout. The limit here is longer, and ends the wait if the thread of the actors is blocked.
         let _ = tokio::time::timeout(worker::LAST_WORDS + parts.timeout * 2, is_idle.wait_for(|idle| *idle)).await;
     }
+    let _ = tokio::time::timeout(time_left(), last_messages).await;
     parts.outbound.deliver(LocalInput::Replica(replica::Input::Depart(Departure::Finished)));
     stay_while_needed(parts, time_left()).await;
     // This node may still lead, or lead again, because no other node could take over. So the transfer is tried again.

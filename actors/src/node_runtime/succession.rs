@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use protocol::client::{CallWork, Consistency};
 use protocol::effects::{LocalInput, Role};
+use protocol::replica::Departure;
 use protocol::state::{Answer, Query};
 use protocol::{NodeId, replica};
 use tokio::time::{sleep, timeout};
@@ -30,6 +31,19 @@ pub(super) async fn stay_while_needed(parts: &RuntimeParts, time: Duration) {
         }
     };
     let _ = timeout(time, wait).await;
+}
+
+/// Waits until the other nodes that shut down have made this progress, and returns the progress of the slowest (F48 in
+/// `docs/internals/rules.md`).
+pub(super) async fn await_departures(parts: &RuntimeParts, progress: Departure) -> Departure {
+    let reader = StatusReader { election: parts.election.clone() };
+    loop {
+        let slowest = reader.status().await.map_or(Departure::Finished, |status| status.slowest_departure);
+        if slowest >= progress {
+            return slowest;
+        }
+        sleep(NEED_POLL).await;
+    }
 }
 
 /// Transfers leadership if this node leads, so that the cluster is hardly interrupted. Returns the other nodes that
@@ -91,7 +105,7 @@ async fn successor_lacks_quorum(parts: &RuntimeParts, followers: &BTreeSet<NodeI
     }
 }
 
-/// The interval at which a voter that stays checks whether it is still needed.
+/// The interval at which a leaving node checks whether others still need it.
 const NEED_POLL: Duration = Duration::from_millis(10);
 
 /// The longest time for which a former leader stays, in election timeouts.

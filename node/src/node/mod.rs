@@ -256,7 +256,7 @@ impl Node {
     /// The attempts may need the node's durable actors and singletons, so these move to other nodes after that wait.
     /// They get the rest of `drain`, and at least its last two seconds, or half of a `drain` below four seconds. If
     /// several nodes shut down together, the voters that the quorum needs stay within `drain` until all of these nodes
-    /// have done so.
+    /// have done so, and the last hosts of an actor keep it while the others still work.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
@@ -308,7 +308,8 @@ impl Node {
                 server.stop().await;
             }
         };
-        node_runtime.shutdown_after(time_left(), is_cluster_stopping(), hand_over_files, stop_http).await;
+        stop_runtime(node_runtime, &inside.client, time_left(), is_cluster_stopping(), hand_over_files, stop_http)
+            .await;
 
         // Membership ends last, because the other nodes must keep their links to this node until the last result is
         // recorded.
@@ -346,12 +347,14 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
         // Attempts that are still running then get the rest of `drain` afterwards.
         node_runtime.finish_attempts(drain - LAST_TURNS_TIME.min(drain / 2), is_cluster_stopping()).await;
 
-        // Sharded actors get half of the remaining time for their messages. The other half is for their `post_stop`
-        // methods. The last argument is the future at whose end `finish_work` gives up: after that time, or when the
-        // cluster is stopping.
+        // Each of these two steps gives up after half of the remaining time, or when the cluster is stopping. The rest
+        // is for the `post_stop` methods.
         #[cfg(feature = "ractor-0-16")]
-        sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_cluster_stopping()))
-            .await;
+        {
+            let give_up = || tokio::time::timeout(time_left() / 2, is_cluster_stopping());
+            sdk::actors::sharded::serve_leaving_nodes(client, &hosts, node_runtime, give_up()).await;
+            sdk::actors::sharded::finish_work(client, &hosts, give_up()).await;
+        }
 
         // Stop the actors, so that other nodes can host them. They get the rest of `drain`, but at least
         // `LAST_TURNS_TIME` unless `drain` itself is shorter.
@@ -367,10 +370,29 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
             never = hurry => match never {},
         }
     }
+}
 
-    // Deliver the messages that are still buffered. Even a node without actors may have some.
-    #[cfg(feature = "ractor-0-16")]
-    sdk::actors::sharded::flush_all(client, tokio::time::timeout(time_left(), is_cluster_stopping())).await;
+/// Stops the node's own actors, as `NodeRuntime::shutdown_after` describes. After the attempts, it delivers the
+/// messages that are still buffered for sharded actors. Even a node without actors may have some.
+pub(crate) async fn stop_runtime(
+    node_runtime: NodeRuntime,
+    #[cfg_attr(not(feature = "ractor-0-16"), expect(unused_variables, reason = "only sharded actors need it"))]
+    client: &Client,
+    drain: Duration,
+    quorum_gone: impl Future<Output = ()>,
+    last_work: impl Future<Output = ()>,
+    last_calls: impl Future<Output = ()>,
+) {
+    let last_messages = async {
+        #[cfg(feature = "ractor-0-16")]
+        sdk::actors::sharded::flush_all(client).await;
+    };
+    let last_work = async {
+        #[cfg(feature = "ractor-0-16")]
+        sdk::actors::sharded::warn_of_rest(client);
+        last_work.await;
+    };
+    node_runtime.shutdown_after(drain, quorum_gone, last_messages, last_work, last_calls).await;
 }
 
 /// The time that actors get to stop, however long the attempts take.

@@ -78,6 +78,8 @@ pub enum Input {
         /// The progress of its shutdown.
         departure: Departure,
     },
+    /// A node with the log has reported the least progress among the other nodes that shut down.
+    SlowestDeparture(Departure),
     /// The store has finished work on an image.
     ImageDone(image::ImageWorkDone),
     /// A heavy entry has been applied on a separate thread, as the replica requested with an
@@ -273,6 +275,8 @@ pub struct Status {
     pub successors: Vec<NodeId>,
     /// True if this node has finished its work in a shutdown, but other nodes that shut down still need its vote (F47).
     pub is_needed: bool,
+    /// The least progress among the other nodes that shut down, for which the last host of an actor waits (F48).
+    pub slowest_departure: Departure,
     /// The last entry that was removed from this node's log. The log begins after it.
     pub log_base: u64,
     /// The last entry in this node's own snapshot, zero if it has none.

@@ -469,6 +469,7 @@ impl Replica {
             Input::Departure { from, incarnation, departure } => {
                 self.on_departure(from, incarnation, departure, effects);
             }
+            Input::SlowestDeparture(departure) => self.departures.reported = Some(departure),
             Input::Image { from, message } => self.on_image(now, from, message, effects),
             Input::Archive { from, message } => self.on_archive(from, message),
             // The store has finished some work on an image.
@@ -624,6 +625,7 @@ impl Replica {
             successors: heard.iter().copied().filter(may_succeed).collect(),
             heard,
             is_needed: self.is_needed(),
+            slowest_departure: self.slowest_departure(),
             log_base: self.consensus.base().index.0,
             snapshot: self.consensus.snapshot().map_or(0, |last| last.index.0),
             fetching: self.local_snapshots.fetching(),

@@ -253,6 +253,7 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
         "F47",
         include_str!("scripts/cluster/f47_two_voters_do_not_rely_on_each_other.txt"),
     ),
+    (Machine(OverlooksLeavingNodes), "F48", include_str!("scripts/cluster/f48_the_last_hosts_serve_the_others.txt")),
     (State(IgnoresCordons), "H2", include_str!("scripts/actors/h2_a_cordoned_member_takes_no_shards.txt")),
     (
         State(KeepsAbandonedCalls),

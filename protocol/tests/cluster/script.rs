@@ -217,6 +217,7 @@ impl Stage {
                 let (drain, actors) = (time("drain", 30 * SECOND), time("actors", 0));
                 all().iter().for_each(|name| self.world.shut_down(self.host(name), drain, actors));
             }
+            "last-host" => all().iter().for_each(|name| self.world.make_last_host(self.host(name))),
             "order-drain" => {
                 let drain = state::PauseOperation::DrainWorker(self.world.hosts[self.host(words.plain[1])].id);
                 self.call(&words, |_| CallWork::Write(Operation::Pause(drain)));

@@ -315,7 +315,8 @@ fn source(body: &Body) -> Part {
         | Body::Response(_)
         | Body::Leads(_)
         | Body::Clock(_)
-        | Body::Departure(_) => Part::Replica,
+        | Body::Departure(_)
+        | Body::SlowestDeparture(_) => Part::Replica,
         Body::ToWorker(_) | Body::ToOutside(..) => Part::Master,
         Body::ToMaster(_) | Body::FromOutside(_) => Part::Worker,
         Body::Request(_) => Part::Client,

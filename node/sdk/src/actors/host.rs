@@ -45,7 +45,7 @@
 //! * All work of a host is dropped when its session ends. The node then joins again with a new one.
 //! * The node ends the session of a singleton or of sharded actors only after their last instance has been dropped.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -69,6 +69,7 @@ use tokio_util::sync::CancellationToken;
 use super::{mismatch, spread};
 use crate::client::{Client, ClientInternals as _, polling, until_answered};
 use crate::coordination::session::Session;
+use crate::coordination::shards::look;
 use crate::error::Error;
 
 /// A kind of durable or sharded actor, or a singleton, with its code.
@@ -151,12 +152,17 @@ pub struct Joining(Vec<Arc<HostLifecycle>>);
 pub(super) struct HostLifecycle {
     /// True for a kind of durable actor.
     is_durable: bool,
+    is_singleton: bool,
     /// The node has joined the hosts, or the cluster has refused that.
     joined: CancellationToken,
     /// The reason why the node has never hosted the kind, while that reason is a quota.
     quota_refusal: Mutex<Option<String>>,
     /// The node has begun to shut down. It keeps its shards for its tasks, but takes no further ones.
     cordoned: CancellationToken,
+    /// The host's session holds a receiver until the cluster has responded to its cordon.
+    cordoning: watch::Sender<()>,
+    /// The set of hosts, once this node is cordoned in it.
+    cordoned_in: OnceLock<SetId>,
     /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has *quiesced*, which
     /// means that the work of its actors has come to an end.
     pub(super) quiescing: watch::Sender<bool>,
@@ -173,7 +179,7 @@ pub(super) struct HostLifecycle {
     pub(super) no_quorum: CancellationToken,
     /// The session under which a singleton runs on this node, while it does.
     running: watch::Sender<Option<SessionId>>,
-    /// Each running batch of a durable actor holds a receiver of this channel.
+    /// Each running batch of a durable actor holds a receiver of this channel, and so does each callback of any other.
     pub(super) turns: Mutex<watch::Sender<()>>,
 }
 
@@ -182,9 +188,10 @@ impl ActorHosts {
     pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
         let (mut hosts, mut singletons) = (Self::default(), Vec::new());
         for hosted in kinds {
-            let signals =
-                Arc::new(HostLifecycle { is_durable: is_durable_kind(&hosted.kind), ..HostLifecycle::default() });
-            if hosted.kind.purpose == SetPurpose::Singleton {
+            let (is_durable, is_singleton) =
+                (is_durable_kind(&hosted.kind), hosted.kind.purpose == SetPurpose::Singleton);
+            let signals = Arc::new(HostLifecycle { is_durable, is_singleton, ..HostLifecycle::default() });
+            if is_singleton {
                 singletons.push((hosted.kind.clone(), signals.running.subscribe()));
                 hosts.singletons.push(signals.clone());
             }
@@ -220,6 +227,32 @@ impl ActorHosts {
         self.kinds.iter().for_each(|kind| kind.cordoned.cancel());
     }
 
+    /// Returns true if one of this node's kinds has only leaving hosts. It must follow [`Self::cordon`].
+    ///
+    /// It reads each set after the node's own cordon, so of several hosts that leave together, at least one gets true.
+    pub async fn is_last_host(&self, client: &Client) -> bool {
+        let answers = future::join_all(self.kinds.iter().map(async |kind| {
+            kind.cordoning.closed().await;
+            let Some(set) = kind.cordoned_in.get() else { return false };
+            // A cordoned member is shown as draining.
+            look(client, set, None).await.is_ok_and(|set| set.members.iter().all(|member| member.is_draining))
+        }));
+        answers.await.contains(&true)
+    }
+
+    /// Waits for the handlers of all actors that are running, and not for those that begin meanwhile.
+    pub async fn await_running_handlers(&self) {
+        self.await_running_turns(|_| true).await;
+    }
+
+    async fn await_running_turns(&self, is_awaited: impl Fn(&HostLifecycle) -> bool) {
+        // Later turns subscribe to the fresh channel that `take` leaves behind. The old channel closes when the last of
+        // the running turns has dropped its receiver.
+        let kinds = self.kinds.iter().filter(|kind| is_awaited(kind));
+        let running = Vec::from_iter(kinds.map(|kind| std::mem::take(&mut *kind.turns.lock())));
+        future::join_all(running.iter().map(watch::Sender::closed)).await;
+    }
+
     /// Lets the actors finish their work before the node gives up any shard. Cancellation safe.
     ///
     /// The sharded actors keep running throughout, because the other actors may call them, and no other node may be
@@ -236,10 +269,12 @@ impl ActorHosts {
             // closes.
             self.kinds.iter().for_each(|kind| kind.quiescing.send_modify(|is_quiescing| *is_quiescing = true));
             future::join_all(self.kinds.iter().map(|kind| kind.quiescing.closed())).await;
+            // A host does not know the handlers of timers, and a slow handler may outlast its refusal of new work.
+            self.await_running_turns(|kind| !kind.is_durable && !kind.is_singleton).await;
             flush().await;
 
             // The running turns of durable actors finish.
-            future::join_all(self.kinds.iter().map(|kind| kind.await_running_turns())).await;
+            self.await_running_turns(|kind| kind.is_durable).await;
             flush().await;
 
             // The singletons stop last, because the work above may have called them. Their `post_stop` can still call
@@ -299,16 +334,6 @@ impl ActorHosts {
 /// the host's session may safely end early.
 fn is_durable_kind(kind: &SetId) -> bool {
     kind.purpose == SetPurpose::Actors
-}
-
-impl HostLifecycle {
-    /// Waits for the turns that are running, and not for those that begin meanwhile.
-    async fn await_running_turns(&self) {
-        // Later turns subscribe to the fresh channel that `take` leaves behind. The old channel closes when the last of
-        // the running turns has dropped its receiver.
-        let running_turns = std::mem::take(&mut *self.turns.lock());
-        running_turns.closed().await;
-    }
 }
 
 impl Joining {
@@ -530,11 +555,13 @@ impl HostSession {
     /// Cordons this session when the node begins to shut down. A refusal changes nothing: the session has left the set,
     /// or the cluster has not reached version 12.
     async fn cordon_at_shutdown(self) {
+        let _cordoning = self.signals.cordoning.subscribe();
         self.signals.cordoned.cancelled().await;
         let operation =
             ShardOperation { set: self.kind.clone(), session: self.session.id(), action: ShardAction::Cordon };
         if let Ok(revision) = self.request(CallWork::Write(Operation::Shards(operation))).await {
             self.tell(HostInput::Cordoned(revision));
+            self.signals.cordoned_in.get_or_init(|| self.kind.clone());
         }
     }
 

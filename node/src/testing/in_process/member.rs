@@ -32,7 +32,7 @@ use super::backends::OfNode;
 use super::recorder::Recording;
 use super::threads::{DyingThreads, Threads};
 use super::{NAME, NodeSettings, TestCluster, TestNode};
-use crate::node::{LocalBackend, builder, drain_actors};
+use crate::node::{LocalBackend, builder, drain_actors, stop_runtime};
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
 
@@ -154,7 +154,8 @@ impl InProcessNode {
         // Stop the application's actors, and then the node. A real node ends these waits early when its quorum is gone.
         // Here the futures for that never resolve (`pending`), and there are no last calls to wait for.
         drain_actors(hosts, &self.client, &node_runtime, drain, std::future::pending).await;
-        node_runtime.shutdown(drain.saturating_sub(began.elapsed()), std::future::pending(), async {}).await;
+        let time_left = drain.saturating_sub(began.elapsed());
+        stop_runtime(node_runtime, &self.client, time_left, std::future::pending(), async {}, async {}).await;
         threads.kill().wait().await;
     }
 

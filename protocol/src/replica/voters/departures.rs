@@ -13,9 +13,15 @@
 //! Only responses count, and not the absence of an announcement. Otherwise two voters that begin to shut down at the
 //! same moment could each rely on the other.
 //!
+//! The last hosts of a kind of actor are needed in a similar way, because the other nodes may still send to that kind
+//! (F48). They keep their actors in *rounds*. Such a host announces `Serving(1)` when its tasks have ended, and waits
+//! until the slowest of the other leaving nodes has come as far. It then delivers the messages that its own actors have
+//! sent meanwhile, and announces the next round. So each round lets a chain of messages cross to one more node. A node
+//! without the log hears no announcements, so the nodes with the log tell it the slowest progress.
+//!
 //! # Invariants
 //!
-//! * A node waits only for working nodes, and only when it has finished. So two nodes never wait for each other.
+//! * A node waits only for nodes that have made less progress. So two nodes never wait for each other.
 //! * A node is not needed while it knows of no working node, so a single shutdown waits for no response.
 
 use std::collections::BTreeMap;
@@ -32,11 +38,13 @@ use crate::version::Version;
 /// The progress of a process in shutting down, which only grows. It is sent as a message since version 12.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Departure {
-    /// The node is not shutting down. A voter sends this in response to the other two.
+    /// The node is not shutting down. A voter sends this in response to the others.
     #[default]
     Staying,
     /// The node is shutting down, and needs the cluster to finish its tasks and to stop its actors.
     Working,
+    /// The node has done its own work up to this round, and keeps its actors for the other nodes that shut down.
+    Serving(u8),
     /// The node has finished its tasks and stopped its actors.
     Finished,
 }
@@ -47,6 +55,8 @@ pub(in crate::replica) struct Departures {
     own: Departure,
     /// The furthest progress that each linked process has announced.
     peers: BTreeMap<NodeId, (Incarnation, Departure)>,
+    /// The slowest progress of the other leaving nodes, as a node with the log has last reported it.
+    pub(in crate::replica) reported: Option<Departure>,
     /// The time at which this node repeats its announcement.
     repeat_at: Nanos,
     /// True if a master has sent a message of version 12. A node without the log learns the version only in this way.
@@ -74,7 +84,14 @@ impl Departures {
     /// Returns true if a peer may take the leadership over from this node. A peer that shuts down may do so only if it
     /// still works while this node has finished.
     pub(in crate::replica) fn may_succeed(&self, node: NodeId) -> bool {
-        self.of(node).unwrap_or_default() < self.own.max(Departure::Working)
+        let peer = self.of(node).unwrap_or_default();
+        peer == Departure::Staying || (peer < Departure::Finished && self.own == Departure::Finished)
+    }
+
+    /// Returns the least progress among the leaving peers other than `except`. Without any, all have finished.
+    fn slowest_peer(&self, except: NodeId) -> Departure {
+        let others = self.peers.iter().filter(|(node, _)| **node != except).map(|(_, (_, departure))| *departure);
+        slowest(others)
     }
 
     fn of(&self, node: NodeId) -> Option<Departure> {
@@ -94,7 +111,9 @@ impl Replica {
         if now < self.departures.next_deadline() {
             return;
         }
-        self.departures.repeat_at = now + self.profile.election_timeout / 2;
+        // A serving node waits for the responses to its announcements, so it repeats them more often.
+        let is_serving = matches!(self.departures.own, Departure::Serving(_));
+        self.departures.repeat_at = now + self.profile.election_timeout / if is_serving { 10 } else { 2 };
         if self.state.version() < Version::V12 && !self.departures.has_heard_v12 {
             return;
         }
@@ -124,13 +143,26 @@ impl Replica {
         if is_staying && departure != Departure::Staying && self.consensus.has_member(from) {
             effects.send(from, Body::Departure(Departure::Staying));
         }
+        if matches!(departure, Departure::Serving(_)) && self.part() != Part::Outside {
+            let progress = slowest([self.departures.own, self.departures.slowest_peer(from)]);
+            effects.send(from, Body::SlowestDeparture(progress));
+        }
+    }
+
+    /// Returns the least progress among the other nodes that shut down.
+    pub(in crate::replica) fn slowest_departure(&self) -> Departure {
+        if self.part() == Part::Outside && !is_on(Bug::OverlooksLeavingNodes) {
+            self.departures.reported.unwrap_or(Departure::Working)
+        } else {
+            self.departures.slowest_peer(self.node)
+        }
     }
 
     /// Returns true if this node has finished, and must stay because other nodes that shut down need its vote.
     pub(in crate::replica) fn is_needed(&self) -> bool {
         let departures = &self.departures;
         let is_awaited = |departure: Departure| {
-            departure == Departure::Working || (departure == Departure::Finished && is_on(Bug::AwaitsFinishedNodes))
+            departure != Departure::Staying && (departure != Departure::Finished || is_on(Bug::AwaitsFinishedNodes))
         };
         let stays = |voter: NodeId| match departures.of(voter) {
             None => voter != self.node && is_on(Bug::ReliesOnSilentVoters),
@@ -146,4 +178,8 @@ impl Replica {
     fn can_vote(&self) -> bool {
         self.part() == Part::Voter && self.consensus.role() != Role::Halted && !self.is_broken
     }
+}
+
+fn slowest(departures: impl IntoIterator<Item = Departure>) -> Departure {
+    departures.into_iter().filter(|departure| *departure != Departure::Staying).min().unwrap_or(Departure::Finished)
 }

@@ -1,7 +1,8 @@
-//! Graceful shutdowns of several nodes, in the order of steps that a real node takes, and their laws (F47):
+//! Graceful shutdowns of several nodes, in the order of steps that a real node takes, and their laws (F47, F48):
 //!
 //! * Within its drain time, a voter does not take the quorum away from a node that still works.
 //! * A node that has finished stays only for a node that still works, and only if the quorum needs it.
+//! * The last host of an actor ends a round when the other leaving nodes have reached it: not before, and soon after.
 
 use protocol::replica::Departure;
 
@@ -27,6 +28,9 @@ fn run(seed: u64) -> Verdict {
     for at in 0..nodes {
         if dice.happens(share) {
             world.shut_down(at, dice.pick(&[2, 8, 8, 8]) * SECOND, dice.pick(&[0, 0, 300, 4_000]) * MS);
+            if (seed >> at) & 1 == 1 {
+                world.make_last_host(at);
+            }
             world.run_until(world.time + dice.between(0, pause))?;
         }
     }
@@ -45,6 +49,10 @@ pub struct Shutdown {
     /// The time at which the application's actors have stopped.
     actors_end: u64,
     is_drained: bool,
+    /// True while it has to keep its actors for the other leaving nodes.
+    is_last_host: bool,
+    /// The progress that it has last announced, and the time of that announcement.
+    progress: (Departure, u64),
     /// The time at which it has announced that it has finished.
     finished: Option<u64>,
     /// The time at which it has begun to transfer its leadership.
@@ -65,6 +73,8 @@ impl World {
             deadline: began + drain,
             actors_end: began + actors.min(drain),
             is_drained: false,
+            is_last_host: false,
+            progress: (Departure::Working, began),
             finished: None,
             transfer: None,
             free_exit: None,
@@ -78,6 +88,11 @@ impl World {
         self.queue.add(self.time, Happening::ShutDown { at, run });
     }
 
+    /// Lets a node that shuts down serve the others before it stops its actors.
+    pub fn make_last_host(&mut self, at: usize) {
+        self.shutdowns.get_mut(&at).expect("it shuts down").is_last_host = true;
+    }
+
     /// Notes that a worker has drained, and returns true, if that is a step of a shutdown.
     pub(super) fn note_drained(&mut self, at: usize) -> bool {
         let shutdown = self.shutdowns.get_mut(&at).filter(|shutdown| shutdown.run == self.hosts[at].run);
@@ -86,9 +101,13 @@ impl World {
 
     /// Takes the next step of a shutdown, if one is due.
     pub(super) fn continue_shutdown(&mut self, at: usize) {
+        let Shutdown { is_drained, actors_end, is_last_host, .. } = self.shutdowns[&at];
+        let has_done_own_work = is_drained && self.time >= actors_end;
+        let has_served = !is_last_host || (has_done_own_work && self.serve_others(at));
         let mut shutdown = self.shutdowns[&at];
-        if shutdown.finished.is_none() && shutdown.is_drained && self.time >= shutdown.actors_end {
-            shutdown.finished = Some(self.time);
+        if shutdown.finished.is_none() && has_done_own_work && has_served {
+            (shutdown.finished, shutdown.is_last_host) = (Some(self.time), false);
+            shutdown.progress = (Departure::Finished, self.time);
             self.shutdowns.insert(at, shutdown);
             self.step(at, LocalInput::Replica(replica::Input::Leave));
             self.step(at, LocalInput::Replica(replica::Input::Depart(Departure::Finished)));
@@ -120,6 +139,59 @@ impl World {
         }
         self.shutdowns.insert(at, shutdown);
         self.queue.add(self.time + POLL, Happening::ShutDown { at, run: shutdown.run });
+    }
+
+    /// Begins the next round of a last host, if that is due. Returns true when the host may stop its actors.
+    fn serve_others(&mut self, at: usize) -> bool {
+        let Shutdown { progress: (own, _), deadline, .. } = self.shutdowns[&at];
+        let Some(replica) = self.hosts[at].replica().filter(|_| self.time < deadline) else { return true };
+        let slowest = replica.status(self.hosts[at].local(self.time)).slowest_departure;
+        let mut next = Departure::Serving(1);
+        if let Departure::Serving(round) = own {
+            if slowest < own {
+                self.judge(self.serves_for_a_reason(at, own));
+                return false;
+            }
+            let reached = if slowest == Departure::Finished { slowest } else { own };
+            self.judge(self.leaves_no_node_behind(at, reached));
+            self.show(at, || format!("ends round {round}"));
+            if slowest == Departure::Finished || round == ROUNDS {
+                return true;
+            }
+            next = Departure::Serving(round + 1);
+        }
+        self.shutdowns.get_mut(&at).expect("it shuts down").progress = (next, self.time);
+        self.step(at, LocalInput::Replica(replica::Input::Depart(next)));
+        false
+    }
+
+    /// Checks that each node whose shutdown must be known has made the progress on which a last host relies.
+    fn leaves_no_node_behind(&self, at: usize, reached: Departure) -> Verdict {
+        let is_behind = |shutdown: &Shutdown| shutdown.progress.0 < reached && !self.is_unreported(shutdown.began);
+        match self.other_shutdowns(at).find(|(_, shutdown)| is_behind(shutdown)) {
+            Some((other, _)) => Err(format!("F48 n{} ends a round, although n{} is behind", at + 1, other + 1)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a last host waits only for a node that is behind. The news needs a voter to travel.
+    fn serves_for_a_reason(&self, at: usize, own: Departure) -> Verdict {
+        let has_news = self.shutdowns.values().any(|shutdown| self.is_unreported(shutdown.progress.1));
+        let has_voter = (0..self.hosts.len()).any(|other| self.votes(other) && self.hosts[other].machines.is_some());
+        if has_news || !has_voter || self.other_shutdowns(at).any(|(_, shutdown)| shutdown.progress.0 < own) {
+            return Ok(());
+        }
+        Err(format!("F48 n{} waits, although no node is behind", at + 1))
+    }
+
+    fn other_shutdowns(&self, at: usize) -> impl Iterator<Item = (usize, &Shutdown)> {
+        let running = (0..self.hosts.len()).filter(move |other| *other != at && self.hosts[*other].machines.is_some());
+        running.filter_map(|other| Some((other, self.shutdown_of(other)?)))
+    }
+
+    /// Returns true if a node without the log, which has to ask, may not know of an event at this time yet.
+    fn is_unreported(&self, time: u64) -> bool {
+        self.is_recent(time + 100 * MS)
     }
 
     /// Checks that a quorum remains when a voter exits. It may not have noticed yet that another voter was free to exit.
@@ -171,6 +243,9 @@ impl World {
         2 * voters().filter(|at| counts(*at)).count() > voters().count()
     }
 }
+
+/// The number of rounds of a last host. A real one has more.
+const ROUNDS: u8 = 2;
 
 /// The interval at which a node that shuts down checks its status.
 const POLL: u64 = 5 * MS;

@@ -80,7 +80,9 @@ impl<A> GuardedActor<A> {
         // This is the exception for a shutdown of the whole cluster. The token `no_quorum` is cancelled when this node
         // is leaving, and so many voters have left that the cluster cannot respond.
         let is_exempt = || has_begun.load(Ordering::Relaxed) && self.member.signals.no_quorum.is_cancelled();
-        let HostSession { kind, session, .. } = &self.member;
+        let HostSession { kind, session, signals, .. } = &self.member;
+        // A node that shuts down waits until this receiver is dropped.
+        let _running = signals.turns.lock().subscribe();
         // The lock is held during the callback, so a reader of the failure waits until the callback has ended.
         let mut failure = self.life.failure.lock().await;
 

@@ -164,14 +164,7 @@ impl ShardHostDriver {
             }
             self.carry_out_orders();
 
-            // The node's shutdown waits until its request to quiesce is dropped. Keep the request until the callbacks
-            // that the actors are running have returned. `has_quiesced` does not cover all of them: the host does not
-            // know the handlers of timers, and a slow handler may outlast the time for which the host refuses new work.
-            if let Some(request) = quiescing.take_request_if(|| self.host.has_quiesced()) {
-                let callbacks = Vec::from_iter(self.instances.values().filter_map(ShardedInstance::present_callback));
-                let release_request = futures_util::future::join_all(callbacks).map(|_| drop(request));
-                self.pending.push(release_request.map(|()| None).boxed());
-            }
+            quiescing.report_if(|| self.host.has_quiesced());
 
             let next = self.host.next_deadline();
             // The timer is set again only if it has fired or the deadline has changed.

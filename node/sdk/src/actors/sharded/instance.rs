@@ -221,13 +221,6 @@ impl ShardedInstance {
         }
     }
 
-    /// Returns a future for the end of the callback that the instance is running, if there is one.
-    pub(super) fn present_callback(&self) -> Option<impl Future<Output = ()> + use<>> {
-        let life = self.life.is_in_callback().then(|| self.life.clone())?;
-        // `failure` waits for a lock that each callback holds while it runs.
-        Some(async move { drop(life.failure().await) })
-    }
-
     /// Kills the actor and all its descendants.
     pub(super) fn kill(&self) {
         family::kill(&self.actor);

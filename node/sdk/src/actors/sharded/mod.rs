@@ -31,6 +31,6 @@ pub(crate) use handle::ShardedKinds;
 pub use hosting::hosted;
 pub use protocol::sharding::Next;
 pub(super) use publisher::Publisher;
-pub use shutdown::{finish_work, flush_all, hurry_after};
+pub use shutdown::{finish_work, flush_all, hurry_after, serve_leaving_nodes, warn_of_rest};
 pub use spec::Sharded;
 pub use subscription::Subscription;

@@ -9,8 +9,8 @@
 //! hold up all other keys, and two hosts that stop together would refuse each other's messages.
 //!
 //! The loop of the host (`hosting`) waits for `next_input`, and passes the result to its state machine: `Quiesce` to
-//! begin refusing, and `Reopen` to accept work again. When the handlers have finished, the loop gets the node's request
-//! from `take_request_if` and drops it, which lets the shutdown continue.
+//! begin refusing, and `Reopen` to accept work again. When the handlers have finished, `report_if` lets the shutdown
+//! continue.
 
 use std::time::Duration;
 
@@ -58,9 +58,9 @@ impl Quiescing {
         if self.is_refusing { ShardHostInput::Quiesce(self.node) } else { ShardHostInput::Reopen }
     }
 
-    /// Returns the node's request once, when it has been made and the host has quiesced.
-    pub(super) fn take_request_if(&mut self, has_quiesced: impl FnOnce() -> bool) -> Option<watch::Receiver<bool>> {
-        self.request.take_if(|_| self.began.is_some() && has_quiesced())
+    /// Drops the node's request, if it has been made and the host has quiesced.
+    pub(super) fn report_if(&mut self, has_quiesced: impl FnOnce() -> bool) {
+        self.request.take_if(|_| self.began.is_some() && has_quiesced());
     }
 }
 

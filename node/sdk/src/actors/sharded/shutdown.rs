@@ -1,8 +1,9 @@
 //! The delivery of the messages for sharded actors that a client still buffers when its node shuts down.
 //!
-//! These messages exist only in memory, so the shutdown calls three functions to save them. `finish_work` delivers them
-//! while the node still hosts its actors. `hurry_after` keeps handlers from waiting too long for an actor that has no
-//! host. `flush_all` sends what is left, and logs what could not be delivered. A *kind* is one type of sharded actor.
+//! These messages exist only in memory, so the shutdown takes four steps to save them. `serve_leaving_nodes` waits for
+//! the messages of other nodes. `finish_work` delivers this node's while it still hosts its actors. `hurry_after` keeps
+//! handlers from waiting too long for an actor that has no host. `flush_all` sends what is left. A *kind* is one type
+//! of sharded actor.
 //!
 //! A message may wait in two places of its kind. If it was sent through an actor reference, it is first in that
 //! reference's mailbox (`references`). From there it is forwarded to the buffer `outgoing`, which sends it to its host.
@@ -11,6 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::NodeRuntime;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
@@ -29,6 +31,30 @@ async fn flush_present(client: &Client) {
             kind.outgoing.flush_present().await;
         }))
         .await;
+    }
+}
+
+/// Keeps all actors running while other leaving nodes may send to them, if no staying node could take them over. In
+/// each round, this node's own handlers finish, and their messages are delivered (F48 in `docs/internals/rules.md`).
+/// Stops when `give_up` resolves.
+pub async fn serve_leaving_nodes(client: &Client, hosts: &ActorHosts, node: &NodeRuntime, give_up: impl Future) {
+    let serve = async {
+        if !hosts.is_last_host(client).await {
+            return;
+        }
+        for round in 1..=ROUNDS {
+            if !node.end_round(round).await {
+                return;
+            }
+            hosts.await_running_handlers().await;
+            flush_present(client).await;
+        }
+        // The other hosts may still be delivering the messages of that last round.
+        node.end_round(ROUNDS + 1).await;
+    };
+    tokio::select! {
+        () = serve => {}
+        _ = give_up => {}
     }
 }
 
@@ -61,19 +87,18 @@ pub async fn hurry_after(client: &Client, time: Duration, no_quorum: impl Future
     }
 }
 
-/// Waits until the buffers are empty, or until `give_up` resolves. Then logs the number of messages that are left.
-pub async fn flush_all(client: &Client, give_up: impl Future) {
-    let kinds = kinds(client);
-    let flush = join_all(kinds.iter().map(async |kind| {
+/// Waits until the buffer of each kind that has a host is empty. Cancellation safe.
+pub async fn flush_all(client: &Client) {
+    join_all(kinds(client).iter().map(async |kind| {
         kind.references.forwarded().await;
         kind.outgoing.flush_if_hosted().await;
-    }));
-    tokio::select! {
-        biased;
-        _ = flush => {}
-        _ = give_up => {}
-    }
-    kinds.iter().for_each(|kind| kind.outgoing.warn_of_rest());
+    }))
+    .await;
+}
+
+/// Logs the number of messages that could not be delivered.
+pub fn warn_of_rest(client: &Client) {
+    kinds(client).iter().for_each(|kind| kind.outgoing.warn_of_rest());
 }
 
 fn kinds(client: &Client) -> Vec<Arc<ShardedKind>> {
@@ -81,7 +106,7 @@ fn kinds(client: &Client) -> Vec<Arc<ShardedKind>> {
 }
 
 /// The longest chain of messages, each sent by the handler of the one before, that is delivered before the drain.
-const ROUNDS: usize = 8;
+const ROUNDS: u8 = 8;
 
 /// The interval at which a hurried shutdown looks for kinds that a handler has used for the first time.
 const NEW_KINDS_POLL: Duration = Duration::from_millis(100);
