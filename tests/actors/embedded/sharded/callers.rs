@@ -60,3 +60,16 @@ fn a_caller_can_tell_a_move_from_a_failure() {
         assert_eq!(moved, Err(Error::ActorMoved));
     });
 }
+
+#[test]
+fn a_caller_learns_of_a_move_although_its_port_outlives_the_actor() {
+    with_diaries(3, "diary".into(), async |mut cluster, diary| {
+        let host = host_of(&cluster.client(0), 3, "ada").await;
+        let diaries = diaries(&cluster.client((host + 1) % 3));
+        let (moved, ()) = tokio::join!(diaries.call("ada", Request::Park), async {
+            until(async || !diary.parked.lock().is_empty()).await;
+            cluster.shutdown(host, LONG).await;
+        });
+        assert_eq!(moved, Err(Error::ActorMoved));
+    });
+}

@@ -179,24 +179,38 @@ impl ShardHostDriver {
     }
 
     /// Sends the last responses. It waits briefly for replies, because an actor that has stopped may have given the
-    /// reply port of a call to another task.
+    /// reply port of a call to another task. The callers that still wait then learn of the move.
     async fn finish(&mut self, mut deliveries: Deliveries) {
         // If an operator has ended the session, actors still run, and the shards have other holders.
+        let have_all_moved = self.instances.is_empty();
         self.abort();
-        // The router bounces all further requests.
-        deliveries.close();
-        std::iter::from_fn(|| deliveries.try_recv().ok()).for_each(|delivery| self.receive(delivery));
         let last_responses = async {
             loop {
                 self.carry_out_orders();
                 if !self.host.owes_responses() {
                     return;
                 }
-                let Some(event) = next_event(&mut self.pending).await else { return };
-                self.on_event(event);
+                tokio::select! {
+                    event = next_event(&mut self.pending) => {
+                        let Some(event) = event else { return };
+                        self.on_event(event);
+                    }
+                    // A caller gives its call up unless its questions are answered.
+                    Some(delivery) = deliveries.recv() => self.receive(delivery),
+                }
             }
         };
         let _ = tokio::time::timeout(LAST_REPLIES_TIMEOUT, last_responses).await;
+        if have_all_moved {
+            for (from, id) in std::mem::take(&mut self.calls).into_keys() {
+                self.step(ShardHostInput::Replied(from, id, Err(DeliveryFailure::Moved)));
+            }
+        }
+        self.carry_out_orders();
+        // The router bounces all further requests.
+        deliveries.close();
+        std::iter::from_fn(|| deliveries.try_recv().ok()).for_each(|delivery| self.receive(delivery));
+        self.carry_out_orders();
     }
 
     /// Kills all actors, and sends the messages that they have not taken back to their senders.
