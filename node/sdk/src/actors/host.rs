@@ -18,8 +18,8 @@
 //!
 //! # Shutting down
 //!
-//! The node calls three methods of `ActorHosts`. After `cordon`, it takes no further shards. In `quiesce`, the actors
-//! finish the work that they have, and the singletons stop. In `drain`, the node gives up its shards. All three talk to
+//! After `cordon`, the node takes no further shards. If `is_last_host`, it first serves the other leaving nodes. In
+//! `quiesce`, the actors finish their work, and the singletons stop. In `drain`, it gives up its shards. These talk to
 //! each hosting task through a `HostLifecycle` (`signals`). Its cancellation tokens serve as one-time signals, and
 //! cancel nothing: `joined.cancel()` announces that the node has joined, and `joined.cancelled()` waits for that
 //! announcement. The usual order is:
