@@ -14,31 +14,31 @@ use crate::Cli;
 /// The commands that print the strings of a file or a directory. The first entry that fits counts, and each of its
 /// commands must have the flag. Other files may name only the flags of all commands.
 const PRINTERS: &[(&str, &[&str])] = &[
-    ("node/cli/src/tasks/hooks.rs", &["schedule add", "schedule import"]),
-    ("node/cli/src/tasks/schedule/mod.rs", &["schedule add", "schedule import"]),
-    ("node/cli/src/tasks/schedule/set.rs", &["schedule set"]),
-    ("node/cli/src/tasks/schedule", &["schedule import"]),
-    ("node/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),
-    ("node/cli/src/tasks/sending", COMMAND_SUBMITTERS),
-    ("node/cli/src/tasks/map", &["map"]),
-    ("node/cli/src/cluster/fleet.rs", &["members", "worker ls"]),
-    ("node/cli/src/tasks/run", &["run"]),
-    ("node/cli/src/tasks/task_logs", &["task logs"]),
-    ("node/cli/src/tasks/submit.rs", &["submit"]),
-    ("node/cli/src/tasks/steps/replays.rs", &["task replay"]),
-    ("node/cli/src/tasks/steps/signals.rs", &["task signal"]),
-    ("node/cli/src/tasks/steps/script", &["step"]),
-    ("node/cli/src/tasks/past_tasks.rs", &["task history"]),
-    ("node/cli/src/tasks/task_list.rs", &["task ls"]),
-    ("node/cli/src/tasks/dead_groups.rs", &["task dead ls"]),
-    ("node/cli/src/coordination/rights/lock.rs", &["lock"]),
-    ("node/cli/src/coordination/rights/under.rs", &["lock", "elect", "sem", "once", "shards"]),
-    ("node/cli/src/actors/messages.rs", &["actor call", "actor send"]),
-    ("node/cli/src/keys/zookeeper", &["import zookeeper"]),
-    ("node/lab/src/bench", &["bench"]),
-    ("node/lab/src/demo/lock/journal.rs", &["lock"]),
-    ("node/lab/src/demo", &["demo"]),
-    ("node/lab/src/dev", &["dev"]),
+    ("crates/cli/src/tasks/hooks.rs", &["schedule add", "schedule import"]),
+    ("crates/cli/src/tasks/schedule/mod.rs", &["schedule add", "schedule import"]),
+    ("crates/cli/src/tasks/schedule/set.rs", &["schedule set"]),
+    ("crates/cli/src/tasks/schedule", &["schedule import"]),
+    ("crates/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),
+    ("crates/cli/src/tasks/sending", COMMAND_SUBMITTERS),
+    ("crates/cli/src/tasks/map", &["map"]),
+    ("crates/cli/src/cluster/fleet.rs", &["members", "worker ls"]),
+    ("crates/cli/src/tasks/run", &["run"]),
+    ("crates/cli/src/tasks/task_logs", &["task logs"]),
+    ("crates/cli/src/tasks/submit.rs", &["submit"]),
+    ("crates/cli/src/tasks/steps/replays.rs", &["task replay"]),
+    ("crates/cli/src/tasks/steps/signals.rs", &["task signal"]),
+    ("crates/cli/src/tasks/steps/script", &["step"]),
+    ("crates/cli/src/tasks/past_tasks.rs", &["task history"]),
+    ("crates/cli/src/tasks/task_list.rs", &["task ls"]),
+    ("crates/cli/src/tasks/dead_groups.rs", &["task dead ls"]),
+    ("crates/cli/src/coordination/rights/lock.rs", &["lock"]),
+    ("crates/cli/src/coordination/rights/under.rs", &["lock", "elect", "sem", "once", "shards"]),
+    ("crates/cli/src/actors/messages.rs", &["actor call", "actor send"]),
+    ("crates/cli/src/keys/zookeeper", &["import zookeeper"]),
+    ("crates/lab/src/bench", &["bench"]),
+    ("crates/lab/src/demo/lock/journal.rs", &["lock"]),
+    ("crates/lab/src/demo", &["demo"]),
+    ("crates/lab/src/dev", &["dev"]),
     ("node/bin/doctor", &["doctor"]),
     ("node/bin/data/recover.rs", &["node recover"]),
     ("node/bin/data/backup.rs", &["backup restore"]),
@@ -52,14 +52,14 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/src/http/monitoring/problems/seats.rs", &["node"]),
     ("node/src/http", &[""]),
     ("node/src", &["node"]),
-    ("node/sdk/src/refusal.rs", &["schedule add"]),
-    ("node/sdk/src/tasks/replays.rs", &["task replay"]),
-    ("node/sdk/src/start.rs", &["node"]),
-    ("node/sdk/src/handler/exec", COMMAND_SUBMITTERS),
-    ("node/api/src/secret_files.rs", &["node"]),
+    ("crates/sdk/src/refusal.rs", &["schedule add"]),
+    ("crates/sdk/src/tasks/replays.rs", &["task replay"]),
+    ("crates/sdk/src/start.rs", &["node"]),
+    ("crates/sdk/src/handler/exec", COMMAND_SUBMITTERS),
+    ("crates/api/src/secret_files.rs", &["node"]),
     ("actors", &["node"]),
-    ("security", &["node"]),
-    ("zookeeper", &["node"]),
+    ("crates/security", &["node"]),
+    ("crates/zookeeper", &["node"]),
 ];
 
 const COMMAND_SUBMITTERS: &[&str] = &["run", "submit", "map", "schedule add"];
@@ -70,8 +70,9 @@ fn every_text_names_only_flags_that_its_command_has() {
     tenure.build();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace");
     let (mut checked, mut wrong) = (0, Vec::new());
-    for file in ["node", "actors/src", "security/src", "zookeeper/src"].iter().flat_map(|top| sources(&root.join(top)))
-    {
+    let crates = ["api", "cli", "harness", "lab", "platform", "sdk", "security", "zookeeper"];
+    let directories = crates.map(|name| root.join("crates").join(name).join("src"));
+    for file in [root.join("node"), root.join("actors/src")].iter().chain(&directories).flat_map(|it| sources(it)) {
         let name = file.strip_prefix(root).expect("it was found there");
         let printers = PRINTERS.iter().find(|(top, _)| name.starts_with(top)).map_or(&[""][..], |(_, verbs)| verbs);
         let code = std::fs::read_to_string(&file).expect("it is text");

@@ -5,7 +5,7 @@
 //! a *cached* copy among its spare files. A cached copy does not count as the second copy, and may be evicted.
 //!
 //! `take_upload` is the receiving side. `open_upload` is the side of a command: it looks for a checked copy on this
-//! disk, and otherwise calls `find_upload` and `fetch`. `self.machine()` is the state machine in `protocol/src/files`,
+//! disk, and otherwise calls `find_upload` and `fetch`. `self.machine()` is the state machine in `crates/protocol/src/files`,
 //! which decides where files are copied, and `self.call` gives it an input and waits for its response. `on_disk` runs
 //! an operation on this node's files. The *store* is the output store.
 //!

@@ -1,7 +1,7 @@
 //! The transport of a client that runs in the process of a node.
 //!
 //! The SDK's `Client` sends all its calls through the trait `Backend`. This implementation passes them to the node's
-//! client actor. The implementation for a process without a node is in `node/sdk/src/remote.rs`.
+//! client actor. The implementation for a process without a node is in `crates/sdk/src/remote.rs`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -17,7 +17,7 @@ import tenure
 from tenure._calls.options import FIELDS, SubmitOptions, TaskOptions
 from tenure._submission.describe import sent_fields
 
-SCHEMAS = json.loads((TESTS.parents[2] / "node/api/src/openapi/openapi.json").read_text())["components"]["schemas"]
+SCHEMAS = json.loads((TESTS.parents[2] / "crates/api/src/openapi/openapi.json").read_text())["components"]["schemas"]
 
 MINUTE = timedelta(minutes=1)
 SHARED = {

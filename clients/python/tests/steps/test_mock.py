@@ -67,7 +67,7 @@ class InThreads(Mocked, cases.InThreads):
         assert self.requests_of(plain) == []
 
     def test_the_requests_have_the_fields_of_the_api(self) -> None:
-        schemas = json.loads((TESTS.parents[2] / "node/api/src/openapi/openapi.json").read_text())["components"]
+        schemas = json.loads((TESTS.parents[2] / "crates/api/src/openapi/openapi.json").read_text())["components"]
         self.check_order(flows.order, "fields")
         for verb, schema in BODIES.items():
             fields = {field for other, body in self.cluster.bodies if other == verb for field in body}

@@ -68,4 +68,16 @@ const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end -->";
 
 /// The directories with code that may read a variable or record a metric.
-const CRATES: [&str; 5] = ["node", "actors/src", "membership/src", "security/src", "zookeeper/src"];
+const CRATES: [&str; 11] = [
+    "node",
+    "actors/src",
+    "membership/src",
+    "crates/api/src",
+    "crates/cli/src",
+    "crates/harness/src",
+    "crates/lab/src",
+    "crates/platform/src",
+    "crates/sdk/src",
+    "crates/security/src",
+    "crates/zookeeper/src",
+];

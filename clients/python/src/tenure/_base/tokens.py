@@ -19,6 +19,6 @@ def masked(text: str) -> str:
     return _SECRET.sub(r"\1...", text)
 
 
-#: Matches at least what ``security/src/redaction.rs`` hides. Names that people choose are shorter than a whole
+#: Matches at least what ``crates/security/src/redaction.rs`` hides. Names that people choose are shorter than a whole
 #: credential, and they are very short or have no capital letters.
 _SECRET = re.compile(r"(tenure-(?:token|secret|join|proof)-)(?:[\w-]{32,}|(?=[\w-]*[A-Z])[\w-]{16,})")

@@ -5,7 +5,7 @@ machine, so it would use too much and be killed. The worker therefore tells such
 the environment of the *child*, the process in which it runs the attempt.
 
 The parameter ``env`` has the variables that describe the attempt's resources, such as ``TENURE_TASK_MEMORY``. Commands
-get the same settings from ``node/sdk/src/handler/exec/runtimes.rs``.
+get the same settings from ``crates/sdk/src/handler/exec/runtimes.rs``.
 """
 
 from __future__ import annotations

@@ -1,0 +1,607 @@
+//! Checks of the repository that the compiler does not make: the layers, the size of directories, the links in the
+//! docs, and the terms in comments. `docs/internals/architecture.md` describes the structure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+use protocol::version::Version;
+
+/// Our crates from the bottom up: the directory, and the crates of ours that it may use.
+const LAYERS: [(&str, &[&str]); 15] = [
+    ("crates/state", &[]),
+    ("crates/protocol", &["state"]),
+    ("crates/security", &[]),
+    ("crates/macros", &[]),
+    ("crates/platform", &[]),
+    ("crates/render", &[]),
+    ("crates/zookeeper", &["protocol"]),
+    ("membership", &["protocol", "security", "platform"]),
+    ("actors", &["protocol", "security", "platform"]),
+    ("crates/api", &["protocol", "security", "platform"]),
+    ("crates/sdk", &["protocol", "security", "platform", "actors", "api"]),
+    ("crates/harness", &["protocol", "platform", "api", "sdk"]),
+    ("crates/cli", &["protocol", "security", "platform", "zookeeper", "actors", "api", "sdk"]),
+    ("crates/lab", &["protocol", "security", "platform", "zookeeper", "render", "api", "sdk", "harness", "cli"]),
+    (
+        "node",
+        &[
+            "protocol",
+            "security",
+            "macros",
+            "platform",
+            "render",
+            "zookeeper",
+            "membership",
+            "actors",
+            "api",
+            "sdk",
+            "harness",
+            "cli",
+            "lab",
+        ],
+    ),
+];
+
+/// The directories of the command line.
+const COMMANDS: [&str; 3] = ["crates/cli/src", "crates/lab/src", "node/bin"];
+
+/// The directories at the top of the repository, without `target`.
+const FOLDERS: [&str; 10] =
+    [".ci", "actors", "clients", "crates", "docs", "examples", "membership", "node", "packaging", "tests"];
+
+const NONE: [&str; 0] = [];
+
+#[test]
+fn a_crate_uses_only_the_layers_below_it() {
+    let ours = LAYERS.map(|(folder, _)| name_of(folder));
+    for (folder, below) in LAYERS {
+        let mut used = dependencies(folder);
+        used.retain(|name| ours.contains(&name.as_str()) && !below.contains(&name.as_str()));
+        assert_eq!(used, NONE, "{folder} must not use these crates");
+    }
+}
+
+#[test]
+fn a_large_library_is_known_only_where_it_belongs() {
+    for (library, owners) in [
+        ("foca", &["membership"][..]),
+        ("ractor", &["actors", "crates/sdk"]),
+        ("ractor_cluster", &["actors"]),
+        ("redb", &["actors"]),
+        ("tokio-rustls", &["crates/security"]),
+        ("aws-lc-rs", &["crates/security"]),
+        ("axum", &["crates/api", "node"]),
+        ("clap", &["crates/cli", "crates/lab", "node"]),
+        ("mimalloc", &["node"]),
+        ("syn", &["crates/macros"]),
+    ] {
+        let mut users = LAYERS.map(|(folder, _)| folder).to_vec();
+        users.retain(|folder| !owners.contains(folder) && dependencies(folder).iter().any(|name| name == library));
+        assert_eq!(users, NONE, "{library} belongs to {owners:?}");
+    }
+    assert_eq!(lines_with(&["actors/src"], &["ractor_cluster"], &["/links/"]), NONE, "only the links know it");
+    assert_eq!(
+        lines_with(&["crates/sdk/src"], &["ractor::"], &["/plain/", "/sharded/", "/singleton/"]),
+        NONE,
+        "only singletons and sharded actors know it"
+    );
+    assert_eq!(
+        lines_with(&["node", "crates/sdk", "crates/cli"], &["object_store::"], &["/store/s3.rs"]),
+        NONE,
+        "only the bucket knows it"
+    );
+    assert_eq!(lines_with(&["node/src"], &["mimalloc"], &[]), NONE, "only the binary chooses an allocator");
+    assert_eq!(lines_with(&["node/src"], &["clap::"], &[]), NONE, "the library has no flags");
+}
+
+#[test]
+fn the_state_machines_are_pure() {
+    assert_eq!(dependencies("crates/state"), ["bincode", "bytes", "crc32c", "imbl", "serde", "thiserror"]);
+    assert_eq!(dependencies("crates/protocol"), ["bytes", "crc32c", "litemap", "serde", "state", "thiserror"]);
+    assert_eq!(dependencies("crates/zookeeper"), ["base64", "bytes", "md-5", "protocol", "sha1", "sha2"]);
+    let impure =
+        ["HashMap", "HashSet", "Instant", "SystemTime", "std::net", "std::fs", "std::env", "std::thread", "println!"];
+    // These files are used only by tests, which may read files.
+    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "base/forms.rs", "base/coverage.rs"];
+    let mut found = lines_with(&["crates/state/src", "crates/protocol/src", "crates/zookeeper/src"], &impure, &tests);
+    found.retain(|line| !line.contains("net::SocketAddr"));
+    assert_eq!(found, NONE);
+}
+
+#[test]
+fn nothing_is_left_for_later() {
+    let crates = ["crates/state/src", "crates/protocol/src", "membership", "actors", "node"];
+    assert_eq!(lines_with(&crates, &["todo!", "unimplemented!", "dbg!"], &[]), NONE);
+}
+
+/// The locks of `std` are poisoned by a panic, and each caller would have to decide what that means.
+#[test]
+fn locks_come_from_parking_lot() {
+    let is_lock = |word: &str| ["Mutex", "RwLock", "Condvar", "PoisonError"].contains(&word);
+    let names_a_lock = |path: &str| {
+        let names = path.split(if path.starts_with('{') { '}' } else { ' ' }).next().unwrap_or_default();
+        names.split(|c: char| !c.is_alphanumeric()).any(is_lock)
+    };
+    let mut files = sources(&["membership", "actors", "node", "tests"]);
+    files.retain(|file| !STD_LOCKS.iter().any(|part| file.contains(part)));
+    files.retain(|file| read(file).split("std::sync::").skip(1).any(names_a_lock));
+    assert_eq!(files, NONE, "use `parking_lot`");
+}
+
+/// Files that may name the locks of `std`.
+const STD_LOCKS: [&str; 2] = [
+    "crates/sdk/src/handler/conversions.rs", // converts the errors of an application's locks
+    "actors/src/links/cluster/pool.rs",
+];
+
+/// `Output` escapes control characters. A file that prints in another way is listed here, with its reason.
+#[test]
+fn the_binary_prints_text_only_through_its_output() {
+    let direct = [
+        "shell/output.rs",
+        "shell/live_screen.rs",     // escapes its lines
+        "shell/parent.rs",          // escapes the name of a program
+        "shell/question.rs",        // asks fixed questions
+        "shell/signals.rs",         // polls stdout
+        "access/secret.rs",         // sets the mode of stdout
+        "coordination/terminal.rs", // asks if stdout is a terminal
+        "node/log.rs",              // escapes its fields
+    ];
+    // These print a value that the user has asked for, or a file.
+    let verbatim = [
+        "shell/output.rs",
+        "access/secret.rs",
+        "keys/kv/mod.rs",
+        "tasks/map/printer.rs",
+        "tasks/outputs/mod.rs",
+        "tasks/run/printer.rs",
+        "tasks/steps/script/",
+        "tasks/task.rs",
+        "tasks/task_logs/mod.rs",
+        "bin/main.rs",
+        "data/backup.rs",
+    ];
+    let streams = ["print!(", "println!(", "io::stdout", "io::stderr", "(stdout())", " stdout()", " stderr()"];
+    let unescaped = ["output.bytes(", "output.try_bytes(", "printer.try_bytes(", ".complaints("];
+    for (words, allowed) in [(&streams[..], &direct[..]), (&unescaped, &verbatim)] {
+        assert_eq!(lines_with(&COMMANDS, words, allowed), NONE, "use `Output::line`, `note` or `table`");
+    }
+}
+
+#[test]
+fn callers_take_their_paths_from_the_endpoints() {
+    let mut files = sources(&[&COMMANDS[..], &["crates/sdk/src"]].concat());
+    files.retain(|file| !file.ends_with("tests.rs") && code(&read(file)).any(|line| line.contains("\"/v1/")));
+    assert_eq!(files, NONE, "use the endpoint that `tenure-api` declares");
+}
+
+/// A comparison with the floor's own number is about an older cluster, too. So after the floor has risen, this test
+/// lists the code that can be deleted, and the rules that must move to the migration.
+#[test]
+fn only_the_migration_names_old_versions() {
+    let mut files = sources(&LAYERS.map(|(folder, _)| folder));
+    files.retain(|file| !["/migration/", "/tests/", "tests.rs"].iter().any(|part| file.contains(part)));
+    let mut found = BTreeSet::new();
+    for file in files {
+        for (number, line) in (1..).zip(code(&read(&file))) {
+            if named_versions(line).any(|version| version <= Version::FLOOR) {
+                found.insert(format!("{file}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(found), NONE, "delete it, or name its rule in crates/state/src/migration/rules.rs");
+}
+
+#[test]
+fn each_spelling_of_a_version_is_found() {
+    let line = "Version::FIRST, Version::V9, Some(Version(10)), 4, V11 => field, Version::FLOOR, IpAddr::V4(address)";
+    assert_eq!(BTreeSet::from_iter(named_versions(line).map(|version| version.0)), [1, 9, 10, 11].into());
+}
+
+/// Returns the cluster versions that a line of code names with a number, also in a field of `numbered!`.
+fn named_versions(line: &str) -> impl Iterator<Item = Version> {
+    let rests = ["Version::V", "Version(", ", V"].into_iter().flat_map(|mark| line.split(mark).skip(1));
+    let numbers = rests.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok());
+    numbers.chain(line.contains("Version::FIRST").then_some(1)).map(Version)
+}
+
+#[test]
+fn the_subjects_of_a_crate_import_each_other_in_no_circle() {
+    let exempt = [
+        "crates/sdk/src/client",       // a type and its parts may import each other
+        "crates/sdk/src/migration/",   // reads the old forms of all subjects
+        "crates/cli/src/cluster/top/", // shows all subjects
+    ];
+    for folder in ["crates/sdk/src", "node/src"].into_iter().chain(COMMANDS) {
+        let imports = imports(folder, &exempt);
+        assert!(imports.values().any(|used| !used.is_empty()), "{folder}: the imports are found");
+        assert_eq!(circles(imports), Imports::new(), "in {folder}");
+    }
+}
+
+#[test]
+fn no_folder_has_more_than_25_files() {
+    let mut sizes = BTreeMap::<String, usize>::new();
+    for file in files(&FOLDERS) {
+        *sizes.entry(folder_of(&file).to_owned()).or_default() += 1;
+    }
+    sizes.retain(|_, size| *size > 25);
+    assert_eq!(sizes, BTreeMap::new(), "group the files by subject");
+}
+
+#[test]
+fn the_links_of_the_docs_lead_somewhere() {
+    let mut broken = Vec::new();
+    for page in pages() {
+        let text = prose(&page);
+        let links = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { format!("{}/{file}", folder_of(&page)) };
+            if !exists(&target) || !(anchor.is_empty() || anchors(&target).contains(anchor)) {
+                broken.push(format!("{page}: {link}"));
+            }
+        }
+    }
+    assert_eq!(broken, NONE);
+}
+
+#[test]
+fn each_page_is_in_the_site_and_in_the_index() {
+    const LISTS: [&str; 2] = ["docs/SUMMARY.md", "docs/README.md"];
+    for list in LISTS {
+        let (text, mut pages) = (read(list), pages());
+        pages.retain(|page| !LISTS.contains(&page.as_str()));
+        pages.retain(|page| page.strip_prefix("docs/").is_some_and(|path| !text.contains(&format!("]({path})"))));
+        assert_eq!(pages, NONE, "add the page to {list}");
+    }
+}
+
+/// A page names a path in backticks, from the top of the repository or from its own directory. Code names pages.
+#[test]
+fn the_named_paths_exist() {
+    // Capitals, as in `tests/SUBJECT`, stand for any name.
+    let is_plain =
+        |word: &str| word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "/._-".contains(c));
+    let is_path = |word: &&str| word.split_once('/').is_some_and(|(top, _)| FOLDERS.contains(&top)) && is_plain(word);
+    let mut missing = Vec::new();
+    for page in pages() {
+        let text = prose(&page);
+        let paths = text.split('`').skip(1).step_by(2).filter(is_path);
+        let lost = paths.filter(|path| !exists(path) && !exists(&format!("{}/{path}", folder_of(&page))));
+        missing.extend(lost.map(|path| format!("{page}: {path}")));
+    }
+    for file in sources(&FOLDERS) {
+        let text = read(&file);
+        let pages = text.split(['`', '"', ' ']).filter(|word| is_path(word) && word.ends_with(".md"));
+        missing.extend(pages.filter(|page| !exists(page)).map(|page| format!("{file}: {page}")));
+    }
+    assert_eq!(missing, NONE);
+}
+
+#[test]
+fn each_rule_is_short_enough_to_check() {
+    const MAX_WORDS: usize = 60;
+    let page = read("docs/internals/rules.md");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
+    let mut rules: Vec<(&str, usize)> = rows.map(|(code, rule)| (code, rule.split_whitespace().count())).collect();
+    assert!(rules.iter().any(|(code, _)| *code == "E1"), "the rules are found");
+    rules.retain(|(_, words)| *words > MAX_WORDS);
+    assert!(rules.is_empty(), "move the details of these rules below their table: {rules:?}");
+}
+
+#[test]
+fn the_rust_examples_of_the_docs_are_compiled() {
+    let library = read("node/src/lib.rs");
+    let mut pages = pages();
+    pages.retain(|page| read(page).contains("```rust"));
+    pages.retain(|page| !library.contains(&format!("../../{}\"", page.trim_start_matches("./"))));
+    assert_eq!(pages, NONE, "add the page to `mod guides` in node/src/lib.rs");
+}
+
+/// Without `--locked`, Cargo ignores `Cargo.lock` and installs with versions of dependencies that no test has seen.
+#[test]
+fn docs_and_messages_install_with_the_lock_file() {
+    let mut unlocked = Vec::new();
+    for file in pages().into_iter().chain(sources(&FOLDERS)).filter(|file| name_of(file) != "tidy.rs") {
+        for (number, line) in (1..).zip(read(&file).lines()) {
+            let mut arguments = line.split("cargo install").skip(1).filter_map(|rest| rest.split(['`', '#']).next());
+            if arguments.any(|arguments| !arguments.contains("--locked")) {
+                unlocked.push(format!("{file}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    assert_eq!(unlocked, NONE, "write `cargo install --locked`");
+}
+
+/// Comments that begin with a question word hide their subject, and riddles about "somebody" hide the actor.
+#[test]
+fn comments_name_their_subject() {
+    let (mut questions, mut riddles) = (Vec::new(), Vec::new());
+    for file in sources(&FOLDERS) {
+        let mut is_inside = false;
+        for (number, line) in (1..).zip(read(&file).lines().map(str::trim)) {
+            let place = || format!("{file}:{number}: {line}");
+            let doc = ["/// ", "//! "].iter().find_map(|mark| line.strip_prefix(mark));
+            let first = doc.and_then(|text| text.split(' ').next()).unwrap_or_default().to_lowercase();
+            if !is_inside && ["what", "who", "whose", "whom", "whether"].contains(&first.as_str()) {
+                questions.push(place());
+            }
+            is_inside = line.starts_with("///") || line.starts_with("//!");
+            let comment = line.split_once("//").map(|(_, comment)| comment.to_lowercase()).unwrap_or_default();
+            let mut words = comment.split(|c: char| !c.is_alphabetic());
+            if words.any(|word| ["whoever", "somebody", "nobody"].contains(&word)) {
+                riddles.push(place());
+            }
+        }
+    }
+    assert_eq!(questions, NONE, "begin with the thing itself, or with a verb");
+    assert!(riddles.len() <= RIDDLES, "name the actor: {riddles:#?}");
+}
+
+/// The number of lines in comments that may say "whoever", "somebody" or "nobody", in examples. It only goes down.
+const RIDDLES: usize = 14;
+
+/// Comments and docstrings use the terms of the manual. A released name belongs in backticks, where it does not count.
+#[test]
+fn comments_avoid_the_retired_terms() {
+    let mut places = RETIRED_TERMS.map(|_| Vec::new());
+    for file in files(&FOLDERS).into_iter().filter(|file| file.ends_with(".rs") || file.ends_with(".py")) {
+        let text = read(&file);
+        let comments = if file.ends_with(".rs") { rust_comments(&text) } else { python_comments(&text) };
+        for (term, line, phrase) in retired_terms_in(&comments) {
+            places[term].push(format!("    {file}:{line}: {phrase}\n"));
+        }
+    }
+    let (mut counts, mut excess) = (String::new(), String::new());
+    for ((phrases, usual, allowed), places) in RETIRED_TERMS.iter().zip(places) {
+        let count = format!("{}: {} uses, {allowed} allowed; write: {usual}\n", phrases[0], places.len());
+        counts += &count;
+        if places.len() > *allowed {
+            excess += &(count + &places.concat());
+        }
+    }
+    assert!(excess.is_empty(), "comments use retired terms too often:\n{excess}\nall counts:\n{counts}");
+}
+
+#[test]
+fn retired_terms_are_found_only_in_the_prose_of_comments() {
+    let found = |comments: Vec<String>| {
+        Vec::from_iter(retired_terms_in(&comments).into_iter().map(|(_, line, phrase)| format!("{line}: {phrase}")))
+    };
+    // The marks are added here, so that the test above does not find these samples.
+    let rust = [
+        "let folder = \"http:%folder\"; % The Keeper's `folder` is in the right order, at",
+        "%/ once. Look at, once more, `a shelf` and sub_folder.",
+        "%/ ```",
+        "%/ let shelf = 1;",
+        "%/ ```",
+        "%! Each right has a holder.",
+    ];
+    assert_eq!(found(rust_comments(&rust.join("\n").replace('%', "//"))), ["1: at once", "1: keeper", "6: each right"]);
+    let python = ["chore = 1  # A folder.", "\"\"\"A seat,", "a shelf.\"\"\"", "shelf = \"#chore\""];
+    assert_eq!(found(python_comments(&python.join("\n"))), ["1: folder", "2: seat", "3: shelf"]);
+}
+
+/// The retired terms: their spellings, the usual term, and the number of uses that may remain in all comments. A use
+/// remains if it explains a released name or has its ordinary meaning. The numbers only go down.
+const RETIRED_TERMS: [(&[&str], &str, usize); 17] = [
+    (&["once key", "once keys"], "idempotency key", 0),
+    (&["the page"], "the web UI", 32),
+    (&["outside worker", "outside workers"], "external worker", 0),
+    (&["for good"], "permanently", 0),
+    (&["give way", "gives way", "gave way"], "is evicted", 0),
+    (&["at once"], "concurrently, or immediately", 1),
+    (&["by itself", "by themselves"], "automatically", 2),
+    (&["go on", "goes on", "going on", "went on"], "continues, resumes", 1),
+    (&["folder", "folders"], "directory", 8),
+    (&["processor", "processors"], "CPU, core", 0),
+    (&["that of", "those of"], "the noun itself", 4),
+    (
+        &["a right", "the right", "each right", "its right", "the rights", "its rights", "all rights"],
+        "lock, primitive, permission",
+        2,
+    ),
+    (&["seat", "seats"], "vote, voting membership", 0),
+    (&["a text", "texts"], "string", 3),
+    (&["keeper", "keepers"], "archiver, resource holder, retention reason", 0),
+    (&["shelf", "shelves"], "disk, directory", 0),
+    (&["chore", "chores"], "maintenance", 0),
+];
+
+/// The beginnings of the words before which "right" means "correct".
+const CORRECT_THINGS: [&str; 6] = ["result", "way", "place", "order", "node", "one"];
+
+/// Returns each use of a retired term in the comments of one file: its index in [`RETIRED_TERMS`], its line, and its
+/// spelling. A phrase may continue on the next line.
+fn retired_terms_in(comments: &[String]) -> Vec<(usize, usize, &'static str)> {
+    let (lines, tokens): (Vec<usize>, Vec<String>) = prose_tokens(comments).into_iter().unzip();
+    let prose = format!(" {} ", tokens.join(" "));
+    let mut found = Vec::new();
+    for (term, (phrases, ..)) in RETIRED_TERMS.iter().enumerate() {
+        // Few files contain a phrase, and this test is much faster than the search for its lines.
+        for phrase in phrases.iter().filter(|phrase| prose.contains(&format!(" {phrase} "))) {
+            let words: Vec<&str> = phrase.split(' ').collect();
+            for (start, _) in tokens.windows(words.len()).enumerate().filter(|(_, window)| **window == *words) {
+                let next = tokens.get(start + words.len()).map_or("", String::as_str);
+                if !(phrase.ends_with(" right") && CORRECT_THINGS.iter().any(|word| next.starts_with(word))) {
+                    found.push((term, lines[start], *phrase));
+                }
+            }
+        }
+    }
+    found.sort_by_key(|&(_, line, _)| line);
+    found
+}
+
+/// Returns the words of comments in lower case, each with its line. Punctuation and inline code become empty tokens,
+/// so that no phrase spans them. Blocks of code are left out.
+fn prose_tokens(comments: &[String]) -> Vec<(usize, String)> {
+    let (mut tokens, mut is_in_block) = (Vec::new(), false);
+    for (line, comment) in (1..).zip(comments).filter(|(_, comment)| !comment.is_empty()) {
+        is_in_block ^= comment.matches("```").count() % 2 == 1;
+        if is_in_block {
+            continue;
+        }
+        let prose = Vec::from_iter(comment.split('`').step_by(2)).join(" . ").to_lowercase();
+        for chunk in prose.split_whitespace() {
+            let words = chunk.split(|c: char| !c.is_alphanumeric() && c != '_');
+            tokens.extend(words.map(|word| (line, word.to_owned())));
+        }
+    }
+    tokens
+}
+
+/// Returns the comment of each line of a Rust file, or an empty string for a line without one.
+fn rust_comments(text: &str) -> Vec<String> {
+    text.lines().map(|line| comment_after(line, "//").trim_start_matches(['/', '!']).to_owned()).collect()
+}
+
+/// Returns the comment or the part of a docstring in each line of a Python file.
+fn python_comments(text: &str) -> Vec<String> {
+    let mut is_in_docstring = false;
+    let comment_of = |line: &str| {
+        let mut parts = Vec::new();
+        for (index, part) in line.split("\"\"\"").enumerate() {
+            is_in_docstring ^= index > 0;
+            parts.push(if is_in_docstring { part } else { comment_after(part, "# ") });
+        }
+        parts.join(" ")
+    };
+    text.lines().map(comment_of).collect()
+}
+
+/// Returns the rest of a line after the first `mark` that begins the line or follows a space. That excludes URLs.
+fn comment_after<'a>(line: &'a str, mark: &str) -> &'a str {
+    let begins_comment = |&(at, _): &(usize, &str)| at == 0 || line[..at].ends_with(' ');
+    line.match_indices(mark).find(begins_comment).map_or("", |(at, _)| &line[at + mark.len()..])
+}
+
+/// The top-level modules of a crate, each with the other ones that it names.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns the imports of the crate in a directory. It skips tests and the `exempt` paths.
+fn imports(folder: &str, exempt: &[&str]) -> Imports {
+    let is_module = |name: &str| exists(&format!("{folder}/{name}")) || exists(&format!("{folder}/{name}.rs"));
+    let mut imports = Imports::new();
+    for file in sources(&[folder]) {
+        let path = file[folder.len() + 1..].trim_end_matches(".rs").trim_end_matches("/mod");
+        let parts: Vec<&str> = path.split('/').collect();
+        let is_outside = parts.iter().any(|part| ["lib", "main", "tests", "fixtures", "forms"].contains(part));
+        if is_outside || exempt.iter().any(|exempt| file.starts_with(exempt)) {
+            continue;
+        }
+        let text = read(&file);
+        let roots = ["crate::".to_owned(), "super::".repeat(parts.len())];
+        for path in code(&text).flat_map(|line| roots.iter().flat_map(move |root| line.split(root.as_str()).skip(1))) {
+            let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
+            // A re-export or a group would hide a circle.
+            assert!(!name.is_empty() && is_module(name), "{file}: name the module that defines {path}");
+            if name != parts[0] {
+                imports.entry(parts[0].to_owned()).or_default().insert(name.to_owned());
+            }
+        }
+    }
+    imports
+}
+
+/// Returns the modules that are in a circle, or between two circles.
+fn circles(mut imports: Imports) -> Imports {
+    loop {
+        let before = imports.clone();
+        for used in imports.values_mut() {
+            used.retain(|name| before.contains_key(name));
+        }
+        imports.retain(|name, used| !used.is_empty() && before.values().any(|used| used.contains(name)));
+        if imports == before {
+            return imports;
+        }
+    }
+}
+
+/// Returns the sorted names of the dependencies of the crate in a directory, without its dev-dependencies.
+fn dependencies(folder: &str) -> Vec<String> {
+    let manifest = read(&format!("{folder}/Cargo.toml"));
+    let sections = manifest.split("\n[").filter_map(|section| section.split_once("]\n"));
+    let sections = sections.filter(|(title, _)| title.rsplit('.').next() == Some("dependencies"));
+    let names = sections.flat_map(|(_, body)| body.lines()).filter_map(|line| line.split(['.', ' ', '#']).next());
+    let mut names: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    names.sort();
+    names
+}
+
+/// Returns the lines of Rust below `folders` that contain one of `words` outside comments. It skips a file whose path
+/// contains one of `allowed`.
+fn lines_with(folders: &[&str], words: &[&str], allowed: &[&str]) -> Vec<String> {
+    let mut found = Vec::new();
+    for file in sources(folders).iter().filter(|file| !allowed.iter().any(|part| file.contains(part))) {
+        for (number, line) in (1..).zip(read(file).lines()) {
+            if words.iter().any(|word| without_comment(line).contains(word)) {
+                found.push(format!("{file}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    found
+}
+
+/// Returns the lines of a source file before its module of tests, without their comments.
+fn code(text: &str) -> impl Iterator<Item = &str> {
+    text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines().map(without_comment)
+}
+
+fn without_comment(line: &str) -> &str {
+    line.split("//").next().unwrap_or_default()
+}
+
+/// Returns the anchors of the headings of a page, as GitHub spells them.
+fn anchors(page: &str) -> BTreeSet<String> {
+    let text = prose(page).to_lowercase();
+    let headings = text.lines().filter_map(|line| line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' '));
+    let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
+    headings.map(|heading| heading.replace(' ', "-").replace(is_dropped, "")).collect()
+}
+
+/// Returns the text of a page without its blocks of code.
+fn prose(page: &str) -> String {
+    read(page).split("```").step_by(2).collect()
+}
+
+fn pages() -> Vec<String> {
+    entries(".").into_iter().chain(files(&FOLDERS)).filter(|file| file.ends_with(".md")).collect()
+}
+
+fn sources(folders: &[&str]) -> Vec<String> {
+    files(folders).into_iter().filter(|file| file.ends_with(".rs")).collect()
+}
+
+/// Returns the files below these directories, without hidden ones and without those that tools generate.
+fn files(folders: &[&str]) -> Vec<String> {
+    let is_generated = |name: &str| name.starts_with('.') || ["target", "build", "__pycache__"].contains(&name);
+    let entries = folders.iter().flat_map(|folder| entries(folder)).filter(|path| !is_generated(name_of(path)));
+    entries.flat_map(|path| if Path::new(ROOT).join(&path).is_dir() { files(&[&path]) } else { vec![path] }).collect()
+}
+
+fn entries(folder: &str) -> BTreeSet<String> {
+    let entries = fs::read_dir(Path::new(ROOT).join(folder)).unwrap_or_else(|error| panic!("{folder}: {error}"));
+    entries.map(|entry| format!("{folder}/{}", entry.expect("a readable entry").file_name().display())).collect()
+}
+
+fn read(file: &str) -> String {
+    fs::read_to_string(Path::new(ROOT).join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+}
+
+fn exists(path: &str) -> bool {
+    Path::new(ROOT).join(path).exists()
+}
+
+fn folder_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or(".", |(folder, _)| folder)
+}
+
+fn name_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+/// The top of the repository. All other paths in this file are relative to it.
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
